@@ -80,17 +80,22 @@ func (c cluster) startNext(u workload.Upgrade) workload.Upgrade {
 	for {
 		i := c.nextStep(u)
 		if i < 0 {
-			u.State, u.Message, u.EndedAt = workload.UpgradeDone, "", c.now
+			u.State = workload.UpgradeDone
+			u.Message = ""
+			u.EndedAt = c.now
 			return u
 		}
 		s := &u.Steps[i]
 		// Skip a lost sub: it may be down for days, and the other nodes do not depend on it.
 		if b, _ := c.board(s.Node); b.Lost() && b.Role != topology.RoleMaster && c.now.Sub(b.LostAt()) >= workload.TroublePatience {
-			s.State, s.Message, s.EndedAt = workload.StepSkipped, lostMessage, c.now
+			s.State = workload.StepSkipped
+			s.Message = lostMessage
+			s.EndedAt = c.now
 			continue
 		}
 		if u.Message = c.obstacle(u, *s); u.Message == "" {
-			s.State, s.StartedAt = workload.StepInstalling, c.now
+			s.State = workload.StepInstalling
+			s.StartedAt = c.now
 		}
 		return u
 	}
@@ -149,11 +154,14 @@ func (c cluster) obstacle(u workload.Upgrade, s workload.UpgradeStep) string {
 
 // resume continues an upgrade and retries each failed step.
 func (c cluster) resume(u workload.Upgrade) workload.Upgrade {
-	u.State, u.Message, u.Steps = workload.UpgradeRunning, "", slices.Clone(u.Steps)
+	u.State = workload.UpgradeRunning
+	u.Message = ""
+	u.Steps = slices.Clone(u.Steps)
 	u.Voters = c.voters() // resuming confirms any removal of a master
 	for i, s := range u.Steps {
 		if s.State == workload.StepFailed || s.State == workload.StepInstalling && u.Epoch != c.epoch {
-			s.State, s.Message, s.StartedAt, s.EndedAt = workload.StepWaiting, "", time.Time{}, time.Time{}
+			s.State, s.Message = workload.StepWaiting, ""
+			s.StartedAt, s.EndedAt = time.Time{}, time.Time{}
 			s.Attempt++
 			u.Steps[i] = s
 		}

@@ -37,7 +37,11 @@ func (r Root) Check(o workload.UpgradeOrder, built, now time.Time) error {
 		return fmt.Errorf("the node's clock (%s) is earlier than the release's build time: set it with `timedatectl set-ntp true` or `date -s`", now.UTC().Format(time.DateTime))
 	}
 	// Space is needed for the tarball, its unpacked content and the installed copy.
-	for dir, need := range map[string]int64{"var/lib": o.Tarball.Size + 2*o.Tarball.UnpackedSize, filepath.Dir(programPath): o.Tarball.UnpackedSize} {
+	neededBytes := map[string]int64{
+		"var/lib":                 o.Tarball.Size + 2*o.Tarball.UnpackedSize,
+		filepath.Dir(programPath): o.Tarball.UnpackedSize,
+	}
+	for dir, need := range neededBytes {
 		if free, _, err := disk.Space(r.path(dir)); err == nil && free < need+spareRoom {
 			return fmt.Errorf("/%s has %d MiB free, and the upgrade needs %d MiB: run `podman image prune --all` to free space", dir, free>>20, (need+spareRoom)>>20)
 		}
@@ -56,7 +60,8 @@ func sampleBoard(ctx context.Context, socket string) (s sample, err error) {
 		return s, err
 	}
 	s.memory = memoryOf(s.service.PID)
-	if s.unanswered = errors.New(unit.Name + " is not running"); s.service.Active {
+	s.unanswered = errors.New(unit.Name + " is not running")
+	if s.service.Active {
 		s.unanswered = s.askDaemon(ctx, socket)
 	}
 	return s, nil
@@ -73,12 +78,17 @@ func (s *sample) askDaemon(ctx context.Context, socket string) error {
 		return err
 	}
 	self := status.Value.Self
-	if s.version, s.plan, s.attached = self.Version, self.PlanRevision, self.Attached; !s.attached {
+	s.version = self.Version
+	s.plan = self.PlanRevision
+	s.attached = self.Attached
+	if !s.attached {
 		return nil
 	}
 	// Use a consistent read: a master that is cut off from the others is still attached to itself.
 	node, err := conn.Node(ctx, self.ID)
-	if s.node, s.attached = node.Value, err == nil; !s.attached {
+	s.node = node.Value
+	s.attached = err == nil
+	if !s.attached {
 		return nil
 	}
 	instances, err := conn.Stale().Instances(ctx, "")

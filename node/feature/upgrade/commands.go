@@ -72,7 +72,8 @@ type startFlags struct {
 }
 
 func runStart(ctx context.Context, c op.Doer, f startFlags) (none op.Output, _ error) {
-	t, request := op.TerminalOf(ctx), workload.UpgradeRequest{Gate: workload.UpgradeGate(f.GateFlags)}
+	t := op.TerminalOf(ctx)
+	request := workload.UpgradeRequest{Gate: workload.UpgradeGate(f.GateFlags)}
 	if err := request.Gate.Validate(); err != nil {
 		return none, err
 	}
@@ -85,18 +86,21 @@ func runStart(ctx context.Context, c op.Doer, f startFlags) (none op.Output, _ e
 	running, err := api.GetUpgrade.Call(ctx, c, op.None{})
 	if err == nil && running.State == workload.UpgradeRunning && !f.DryRun {
 		if running.Back || running.Version != set.Manifest.Version {
-			return none, api.Conflictf("%s is in progress", running.Title()).WithHint("run `piccolo upgrade pause` before starting a different upgrade")
+			return none, api.Conflictf("%s is in progress", running.Title()).
+				WithHint("run `piccolo upgrade pause` before starting a different upgrade")
 		}
 		t.Note("The upgrade to " + running.Version + " is already in progress.")
 		return f.follow(ctx, c, running)
 	}
 	u, err := api.StartUpgrade.Call(ctx, c, api.UpgradeStart{Request: request, DryRun: true})
 	if isKind(err, api.KindNotFound) {
-		return none, api.Conflictf("piccolo on this master is too old to upgrade itself").WithHint("run `piccolo upgrade ssh USER@BOARD…` once to upgrade such nodes")
+		return none, api.Conflictf("piccolo on this master is too old to upgrade itself").
+			WithHint("run `piccolo upgrade ssh USER@BOARD…` once to upgrade such nodes")
 	} else if err != nil {
 		return none, err
 	}
-	archs, paths := slices.Sorted(maps.Keys(u.Tarballs)), map[string]string{}
+	archs := slices.Sorted(maps.Keys(u.Tarballs))
+	paths := map[string]string{}
 	for _, arch := range archs {
 		if paths[arch], err = set.Check(arch); err != nil {
 			return none, api.Invalidf("%w", err)
@@ -177,7 +181,8 @@ func runTrust(ctx context.Context, c op.Doer, text string) (out op.Output, _ err
 		if err != nil {
 			return out, err
 		}
-		keys, out.Page = append(keys, key), append(out.Page, "Releases signed by key "+key.ID+" are now trusted.")
+		keys = append(keys, key)
+		out.Page = append(out.Page, "Releases signed by key "+key.ID+" are now trusted.")
 	}
 	out.Value = keys
 	return out, nil

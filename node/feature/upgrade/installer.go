@@ -69,7 +69,8 @@ func (in *Installer) SetOrder(o *workload.UpgradeOrder) {
 		return
 	}
 	defer in.release() // after the next hold, so that nothing is evicted in between
-	in.order, in.release = o, func() {}
+	in.order = o
+	in.release = func() {}
 	if o != nil {
 		in.release = in.opts.Blobs.Hold(append([]string{o.Tarball.Digest}, o.Serve...)...)
 	}
@@ -156,11 +157,13 @@ func (in *Installer) prepare(ctx context.Context, o workload.UpgradeOrder, repor
 		if !o.Install {
 			report(workload.StepFetching, "")
 		}
-		if t.Tarball, err = in.fetch(ctx, o.Tarball.Digest, func(err error) { report(workload.StepFetching, err.Error()) }); err != nil {
+		reportFailure := func(err error) { report(workload.StepFetching, err.Error()) }
+		if t.Tarball, err = in.fetch(ctx, o.Tarball.Digest, reportFailure); err != nil {
 			return false, err
 		}
 	}
-	if report(workload.StepPrepared, ""); !o.Install {
+	report(workload.StepPrepared, "")
+	if !o.Install {
 		return false, nil
 	}
 	for !in.opts.Current(o.Epoch) { // the plan may be days old or restored from a backup
@@ -181,7 +184,12 @@ const missingTime = 5 * time.Minute
 
 // fetch downloads a blob. It retries until ctx is done or the error is permanent.
 func (in *Installer) fetch(ctx context.Context, digest string, failed func(error)) (string, error) {
-	wait := &backoff.ExponentialBackOff{InitialInterval: time.Second, Multiplier: 2, RandomizationFactor: 0.2, MaxInterval: time.Minute}
+	wait := &backoff.ExponentialBackOff{
+		InitialInterval:     time.Second,
+		Multiplier:          2,
+		RandomizationFactor: 0.2,
+		MaxInterval:         time.Minute,
+	}
 	began := time.Now()
 	return backoff.Retry(ctx, func() (string, error) {
 		path, err := in.opts.Blobs.Fetch(ctx, digest)

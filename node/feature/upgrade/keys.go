@@ -49,10 +49,15 @@ func (m *manager) trustKey(ctx context.Context, _ auth.Principal, r api.TrustReq
 // distrustKey removes a key added by trustKey and pauses a running upgrade whose release was signed with it.
 func (m *manager) distrustKey(ctx context.Context, p auth.Principal, id string) error {
 	err := m.keys.Remove(ctx, id)
-	if errors.Is(err, store.ErrNotFound) && slices.ContainsFunc(m.h.ReleaseKeys, func(key string) bool { return release.KeyID(key) == id }) {
-		return refusal{"key " + id + " is built into this master's binary", "upgrade to a release that is built without it"}
+	hasID := func(key string) bool { return release.KeyID(key) == id }
+	if errors.Is(err, store.ErrNotFound) && slices.ContainsFunc(m.h.ReleaseKeys, hasID) {
+		return refusal{
+			message: "key " + id + " is built into this master's binary",
+			hint:    "upgrade to a release that is built without it",
+		}
 	} else if errors.Is(err, store.ErrNotFound) {
-		return api.NotFoundf("key %q not found", topology.Shorten(id)).WithHint("run `piccolo upgrade trust` to list the keys")
+		return api.NotFoundf("key %q not found", topology.Shorten(id)).
+			WithHint("run `piccolo upgrade trust` to list the keys")
 	}
 	if r, _ := m.upgrade.Get(recordKey); err == nil && r.Value.Key == id && r.Value.State == workload.UpgradeRunning {
 		_, err = m.pauseUpgrade(ctx, p, op.None{})
@@ -76,7 +81,10 @@ func (m *manager) verify(ctx context.Context, r workload.UpgradeRequest) (releas
 		}
 	}
 	if errors.Is(err, release.ErrUntrusted) {
-		return release.Manifest{}, "", refusal{err.Error(), "if you trust the publisher, run `piccolo upgrade trust FILE` with their public keys as root on a master"}
+		return release.Manifest{}, "", refusal{
+			message: err.Error(),
+			hint:    "if you trust the publisher, run `piccolo upgrade trust FILE` with their public keys as root on a master",
+		}
 	}
 	return release.Manifest{}, "", topology.Invalidf("%w", err)
 }

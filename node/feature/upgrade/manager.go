@@ -47,8 +47,13 @@ func Serve(h *feature.Host) {
 		Prefix: "upgrade", Tag: "upgrade", Noun: "upgrade", List: "piccolo upgrade status", Format: 1, Limit: 1,
 	})
 	m.keys = feature.OpenDirect[workload.ReleaseKey](h, records.Kind{
-		Prefix: "release-keys", Tag: "release-key", Noun: "release key", List: "piccolo upgrade trust", Format: 1, Limit: maxKeys,
-		Full: "run `piccolo upgrade distrust ID` to remove one",
+		Prefix: "release-keys",
+		Tag:    "release-key",
+		Noun:   "release key",
+		List:   "piccolo upgrade trust",
+		Format: 1,
+		Limit:  maxKeys,
+		Full:   "run `piccolo upgrade distrust ID` to remove one",
 	})
 	op.Handle(h.Router, api.GetUpgrade, m.getUpgrade)
 	op.Handle(h.Router, api.StartUpgrade, m.startUpgrade)
@@ -60,7 +65,8 @@ func Serve(h *feature.Host) {
 	op.HandleAction(h.Router, api.DistrustKey, m.distrustKey)
 	h.Reconcile(m.advance, master.NodesChanged|master.ReportsChanged, m.upgrade)
 	h.ReleasedAlerts(alertKind, 0, m.alerts)
-	h.Hooks.UpgradeOrder, h.Upgrading = m.order, m.busy
+	h.Hooks.UpgradeOrder = m.order
+	h.Upgrading = m.busy
 }
 
 func (m *manager) busy() bool {
@@ -110,7 +116,8 @@ func (m *manager) alerts() []workload.Alert {
 }
 
 func noUpgrade() error {
-	return api.NotFoundf("no upgrade has been started in this cluster").WithHint("run `piccolo upgrade RELEASE` to start one")
+	return api.NotFoundf("no upgrade has been started in this cluster").
+		WithHint("run `piccolo upgrade RELEASE` to start one")
 }
 
 // getUpgrade returns the latest upgrade, including the progress of the waiting nodes.
@@ -119,10 +126,13 @@ func (m *manager) getUpgrade(context.Context, auth.Principal, op.None) (workload
 	if !ok {
 		return r.Value, noUpgrade()
 	}
-	u, c := r.Value, m.cluster()
+	u := r.Value
+	c := m.cluster()
 	u.Steps = slices.Clone(u.Steps)
 	for i, s := range u.Steps {
-		if p := c.progress(u, s); s.State == workload.StepWaiting && (p.State == workload.StepFetching || p.State == workload.StepPrepared) {
+		p := c.progress(u, s)
+		preparing := p.State == workload.StepFetching || p.State == workload.StepPrepared
+		if s.State == workload.StepWaiting && preparing {
 			u.Steps[i].State, u.Steps[i].Message = p.State, p.Message
 		}
 	}
@@ -132,7 +142,8 @@ func (m *manager) getUpgrade(context.Context, auth.Principal, op.None) (workload
 // plan verifies a release and returns the upgrade that startUpgrade would begin.
 func (m *manager) plan(ctx context.Context, r workload.UpgradeRequest) (workload.Upgrade, error) {
 	gate := workload.UpgradeGate{
-		Watch: cmp.Or(r.Gate.Watch, topology.Duration(workload.DefaultUpgradeWatch)), Timeout: cmp.Or(r.Gate.Timeout, topology.Duration(workload.DefaultUpgradeTimeout)),
+		Watch:   cmp.Or(r.Gate.Watch, topology.Duration(workload.DefaultUpgradeWatch)),
+		Timeout: cmp.Or(r.Gate.Timeout, topology.Duration(workload.DefaultUpgradeTimeout)),
 	}
 	if err := gate.Validate(); err != nil {
 		return workload.Upgrade{}, err
@@ -142,14 +153,20 @@ func (m *manager) plan(ctx context.Context, r workload.UpgradeRequest) (workload
 		return workload.Upgrade{}, err
 	}
 	if manifest.Time.Before(m.h.Built) {
-		return workload.Upgrade{}, refusal{"release " + manifest.Version + " is older than this master's binary", "run `piccolo upgrade back` to roll back the last upgrade"}
+		return workload.Upgrade{}, refusal{
+			message: "release " + manifest.Version + " is older than this master's binary",
+			hint:    "run `piccolo upgrade back` to roll back the last upgrade",
+		}
 	}
 	c := m.cluster()
 	u, err := c.plan(manifest, r.Except)
 	if err != nil {
 		return u, err
 	}
-	u.Gate, u.Key, u.NewStore, u.Message = gate, key, manifest.Store != store.EtcdVersion(), c.missingMaster()
+	u.Gate = gate
+	u.Key = key
+	u.NewStore = manifest.Store != store.EtcdVersion()
+	u.Message = c.missingMaster()
 	return u, topology.Understood(m.h.Masters(), 1, "upgrades")
 }
 
@@ -161,14 +178,19 @@ func (m *manager) startUpgrade(ctx context.Context, p auth.Principal, r api.Upgr
 	}
 	for arch, t := range u.Tarballs {
 		if !m.h.Cluster.HasBlob(t.Digest) {
-			return u, api.Conflictf("the %s tarball of %s is not on this master", arch, u.Version).WithHint("run the command again to resume the upload")
+			return u, api.Conflictf("the %s tarball of %s is not on this master", arch, u.Version).
+				WithHint("run the command again to resume the upload")
 		}
 	}
 	return m.change(ctx, func(have workload.Upgrade) (workload.Upgrade, error) {
 		if have.State == workload.UpgradeRunning {
-			return have, refusal{have.Title() + " is running", "run `piccolo upgrade status` to follow it, or `piccolo upgrade pause` before starting another upgrade"}
+			return have, refusal{
+				message: have.Title() + " is running",
+				hint:    "run `piccolo upgrade status` to follow it, or `piccolo upgrade pause` before starting another upgrade",
+			}
 		}
-		u.ID, u.By = newID(), p.String()
+		u.ID = newID()
+		u.By = p.String()
 		return continuing(u, have), notInstalling(have)
 	})
 }
@@ -177,7 +199,10 @@ func newID() string { return strings.ToLower(rand.Text()[:10]) }
 
 func notInstalling(u workload.Upgrade) error {
 	if s, busy := u.Installing(); busy {
-		return refusal{s.Name + " is in the middle of " + u.Title(), "run `piccolo upgrade pause`, and try again when `piccolo upgrade status` shows that the node has finished"}
+		return refusal{
+			message: s.Name + " is in the middle of " + u.Title(),
+			hint:    "run `piccolo upgrade pause`, and try again when `piccolo upgrade status` shows that the node has finished",
+		}
 	}
 	return nil
 }
@@ -201,7 +226,10 @@ func (m *manager) resumeUpgrade(ctx context.Context, _ auth.Principal, _ op.None
 	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
 		var distrusted error
 		if u.Key != "" && !slices.ContainsFunc(keys, func(k workload.ReleaseKey) bool { return k.ID == u.Key }) {
-			distrusted = refusal{"key " + u.Key + ", which signed " + u.Version + ", is not trusted", "run `piccolo upgrade trust` to trust it, or `piccolo upgrade back` to roll back"}
+			distrusted = refusal{
+				message: "key " + u.Key + ", which signed " + u.Version + ", is not trusted",
+				hint:    "run `piccolo upgrade trust` to trust it, or `piccolo upgrade back` to roll back",
+			}
 		}
 		return m.cluster().resume(u), cmp.Or(notOver(u), distrusted)
 	})
@@ -212,7 +240,10 @@ func notOver(u workload.Upgrade) error {
 	case "":
 		return noUpgrade()
 	case workload.UpgradeDone:
-		return refusal{u.Title() + " has finished", "run `piccolo upgrade RELEASE` to start a new upgrade"}
+		return refusal{
+			message: u.Title() + " has finished",
+			hint:    "run `piccolo upgrade RELEASE` to start a new upgrade",
+		}
 	}
 	return nil
 }
@@ -225,7 +256,8 @@ func (m *manager) undoUpgrade(ctx context.Context, p auth.Principal, o api.Upgra
 	}
 	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
 		back, err := m.rollbackOf(u)
-		back.ID, back.By = newID(), p.String()
+		back.ID = newID()
+		back.By = p.String()
 		return back, err
 	})
 }

@@ -59,7 +59,13 @@ func (r refusal) Is(target error) bool { return target == topology.ErrTransition
 // plan returns the upgrade to a release. except names the nodes to skip.
 func (c cluster) plan(m release.Manifest, except []string) (workload.Upgrade, error) {
 	u := workload.Upgrade{
-		Version: m.Version, Built: m.Time, State: workload.UpgradeRunning, Voters: c.voters(), Epoch: c.epoch, StartedAt: c.now, Tarballs: map[string]workload.UpgradeTarball{},
+		Version:   m.Version,
+		Built:     m.Time,
+		State:     workload.UpgradeRunning,
+		Voters:    c.voters(),
+		Epoch:     c.epoch,
+		StartedAt: c.now,
+		Tarballs:  map[string]workload.UpgradeTarball{},
 	}
 	for _, name := range except {
 		if !slices.ContainsFunc(c.boards, func(b board) bool { return b.Name == name }) {
@@ -68,7 +74,14 @@ func (c cluster) plan(m release.Manifest, except []string) (workload.Upgrade, er
 	}
 	var old []string
 	for _, b := range c.boards {
-		s := workload.UpgradeStep{Node: b.ID, Name: b.Name, Role: b.Role, From: b.Version, To: m.Version, State: workload.StepSkipped}
+		s := workload.UpgradeStep{
+			Node:  b.ID,
+			Name:  b.Name,
+			Role:  b.Role,
+			From:  b.Version,
+			To:    m.Version,
+			State: workload.StepSkipped,
+		}
 		switch {
 		case b.Version == m.Version:
 			s.Message = "already at this version"
@@ -79,19 +92,27 @@ func (c cluster) plan(m release.Manifest, except []string) (workload.Upgrade, er
 		case b.Format < 1:
 			old = append(old, b.Name)
 		case b.Format < m.OldestFormat:
-			return u, refusal{fmt.Sprintf("%s on %s is too old to be upgraded to %s directly", b.Version, b.Name, m.Version), "upgrade to an intermediate release first"}
+			return u, refusal{
+				message: fmt.Sprintf("%s on %s is too old to be upgraded to %s directly", b.Version, b.Name, m.Version),
+				hint:    "upgrade to an intermediate release first",
+			}
 		default:
 			arch, t, err := tarballFor(m, b.Node)
 			if err != nil {
 				return u, err
 			}
-			s.State, s.Arch, s.Restarts = workload.StepWaiting, arch, b.exclusive
+			s.State = workload.StepWaiting
+			s.Arch = arch
+			s.Restarts = b.exclusive
 			u.Tarballs[arch] = workload.UpgradeTarball{Digest: t.Digest, Size: t.Size, UnpackedSize: t.UnpackedSize}
 		}
 		u.Steps = append(u.Steps, s)
 	}
 	if len(old) > 0 {
-		return u, refusal{"piccolo on " + strings.Join(old, ", ") + " is too old to upgrade itself", "run `piccolo upgrade ssh USER@BOARD…` once to upgrade these nodes"}
+		return u, refusal{
+			message: "piccolo on " + strings.Join(old, ", ") + " is too old to upgrade itself",
+			hint:    "run `piccolo upgrade ssh USER@BOARD…` once to upgrade these nodes",
+		}
 	}
 	c.sort(u.Steps)
 	return u, nil
@@ -139,12 +160,14 @@ func continuing(u, earlier workload.Upgrade) workload.Upgrade {
 		return u
 	}
 	rest := slices.Clone(u.Steps)
-	u.Steps, u.NewStore = nil, u.NewStore || earlier.NewStore
+	u.Steps = nil
+	u.NewStore = u.NewStore || earlier.NewStore
 	for _, old := range earlier.Steps {
 		i := slices.IndexFunc(rest, func(s workload.UpgradeStep) bool { return s.Node == old.Node && s.From == s.To })
 		if i >= 0 && old.From != old.To {
 			old.State, old.Message = workload.StepDone, ""
-			u.Steps, rest = append(u.Steps, old), slices.Delete(rest, i, i+1)
+			u.Steps = append(u.Steps, old)
+			rest = slices.Delete(rest, i, i+1)
 		}
 	}
 	u.Steps = append(u.Steps, rest...)
@@ -155,7 +178,14 @@ func continuing(u, earlier workload.Upgrade) workload.Upgrade {
 // incomplete steps.
 func (c cluster) planBack(u workload.Upgrade) (workload.Upgrade, error) {
 	back := workload.Upgrade{
-		Version: u.Version, Back: true, State: workload.UpgradeRunning, Gate: u.Gate, Voters: c.voters(), Epoch: c.epoch, StartedAt: c.now, Steps: []workload.UpgradeStep{},
+		Version:   u.Version,
+		Back:      true,
+		State:     workload.UpgradeRunning,
+		Gate:      u.Gate,
+		Voters:    c.voters(),
+		Epoch:     c.epoch,
+		StartedAt: c.now,
+		Steps:     []workload.UpgradeStep{},
 	}
 	for _, s := range u.Steps {
 		earlier := s.From
@@ -163,13 +193,22 @@ func (c cluster) planBack(u workload.Upgrade) (workload.Upgrade, error) {
 			earlier = s.To
 		}
 		if b, ok := c.board(s.Node); ok && b.Version == u.Version && earlier != u.Version {
-			back.Steps = append(back.Steps, workload.UpgradeStep{Node: b.ID, Name: b.Name, Role: b.Role, From: u.Version, To: earlier, Restarts: b.exclusive, State: workload.StepWaiting})
+			back.Steps = append(back.Steps, workload.UpgradeStep{
+				Node:     b.ID,
+				Name:     b.Name,
+				Role:     b.Role,
+				From:     u.Version,
+				To:       earlier,
+				Restarts: b.exclusive,
+				State:    workload.StepWaiting,
+			})
 		}
 	}
 	if !u.Back {
 		slices.Reverse(back.Steps)
 	}
-	if u.NewStore && !slices.ContainsFunc(c.boards, func(b board) bool { return b.Role == topology.RoleMaster && b.Version != u.Version }) {
+	masterOnOtherVersion := func(b board) bool { return b.Role == topology.RoleMaster && b.Version != u.Version }
+	if u.NewStore && !slices.ContainsFunc(c.boards, masterOnOtherVersion) {
 		return u, refusal{
 			"all masters use the etcd version of " + u.Version + ", whose data the older release may be unable to read",
 			"install the older release manually, then run `piccolo backup restore` with a backup from before the upgrade",
@@ -192,7 +231,15 @@ func order(u workload.Upgrade, n topology.Node) *workload.UpgradeOrder {
 	i := slices.IndexFunc(u.Steps, func(s workload.UpgradeStep) bool { return s.Node == n.ID && s.State != workload.StepSkipped })
 	if i >= 0 {
 		s := u.Steps[i]
-		o = workload.UpgradeOrder{ID: orderID(u, s), Version: s.To, Built: u.Built, Tarball: u.Tarballs[s.Arch], Gate: u.Gate, Epoch: u.Epoch, Install: s.State == workload.StepInstalling}
+		o = workload.UpgradeOrder{
+			ID:      orderID(u, s),
+			Version: s.To,
+			Built:   u.Built,
+			Tarball: u.Tarballs[s.Arch],
+			Gate:    u.Gate,
+			Epoch:   u.Epoch,
+			Install: s.State == workload.StepInstalling,
+		}
 	}
 	if n.Role == topology.RoleMaster {
 		for _, arch := range slices.Sorted(maps.Keys(u.Tarballs)) {

@@ -25,7 +25,8 @@ const (
 // follow prints the progress until the upgrade is no longer running. Interrupting it does not stop the upgrade.
 func (f followFlags) follow(ctx context.Context, c op.Doer, u workload.Upgrade) (op.Output, error) {
 	t := op.TerminalOf(ctx)
-	reported, lastResponse := map[string]string{}, time.Now()
+	reported := map[string]string{}
+	lastResponse := time.Now()
 	for _, s := range u.Steps {
 		reported[s.Node] = stepText(s)
 	}
@@ -41,7 +42,8 @@ func (f followFlags) follow(ctx context.Context, c op.Doer, u workload.Upgrade) 
 		} else if err != nil {
 			continue
 		}
-		u, lastResponse = now, time.Now()
+		u = now
+		lastResponse = time.Now()
 		for _, s := range u.Steps {
 			if text := stepText(s); reported[s.Node] != text && s.State != workload.StepWaiting {
 				reported[s.Node] = text
@@ -63,7 +65,10 @@ const stoppedHint = "run `piccolo upgrade resume` to retry, or `piccolo upgrade 
 
 func stepText(s workload.UpgradeStep) string {
 	text := map[workload.StepState]string{
-		workload.StepFetching: "fetching the release", workload.StepPrepared: "prepared", workload.StepInstalling: "installing and monitoring " + s.To, workload.StepDone: "running " + s.To,
+		workload.StepFetching:   "fetching the release",
+		workload.StepPrepared:   "prepared",
+		workload.StepInstalling: "installing and monitoring " + s.To,
+		workload.StepDone:       "running " + s.To,
 	}[s.State]
 	return strings.TrimSuffix(cmp.Or(text, strings.ToLower(string(s.State)))+": "+s.Message, ": ")
 }
@@ -74,7 +79,8 @@ func summary(t op.Terminal, u workload.Upgrade) string {
 	for _, s := range u.Steps {
 		switch {
 		case s.State == workload.StepDone:
-			done, wanted = done+1, wanted+1
+			done++
+			wanted++
 		case s.State != workload.StepSkipped:
 			wanted++
 		case s.From != s.To:
@@ -99,7 +105,9 @@ func summary(t op.Terminal, u workload.Upgrade) string {
 
 func planPage(t op.Terminal, u workload.Upgrade) op.Output {
 	out := op.Output{Value: u, Columns: []string{"BOARD", "ROLE", "FROM", "TO", "RESTARTS"}}
-	boards, masters, masterRestarts := 0, 0, false
+	boards := 0
+	masters := 0
+	masterRestarts := false
 	for _, s := range u.Steps {
 		if s.Role == topology.RoleMaster {
 			masters++
@@ -108,7 +116,8 @@ func planPage(t op.Terminal, u workload.Upgrade) op.Output {
 			out.Rows = append(out.Rows, []any{s.Name, string(s.Role), s.From, "-", "nothing: " + s.Message})
 			continue
 		}
-		boards, masterRestarts = boards+1, masterRestarts || s.Role == topology.RoleMaster
+		boards++
+		masterRestarts = masterRestarts || s.Role == topology.RoleMaster
 		out.Rows = append(out.Rows, []any{s.Name, string(s.Role), s.From, s.To, s.Restarts})
 	}
 	if boards == 0 {

@@ -47,7 +47,9 @@ func (r Root) Begin(ctx context.Context, t Trial) error {
 	if t.Before, err = baseline(ctx, t.Socket); err != nil {
 		return err
 	}
-	t.Phase, t.Previous, t.Kept = Begun, last.Previous, Kept{Version: t.Before.Version, Dir: keptPrefix + rand.Text()[:8]}
+	t.Phase = Begun
+	t.Previous = last.Previous
+	t.Kept = Kept{Version: t.Before.Version, Dir: keptPrefix + rand.Text()[:8]}
 	if err := r.keepFiles(t); err != nil {
 		return errors.Join(fmt.Errorf("save the old binary: %w", err), r.cleanUp(t.Previous))
 	}
@@ -77,7 +79,13 @@ func baseline(ctx context.Context, socket string) (Baseline, error) {
 	case !s.attached:
 		return Baseline{}, errors.New("the node cannot reach a majority of the masters, so the new binary could not be verified")
 	}
-	b := Baseline{Version: s.version, Status: s.node.Status, Plan: s.plan, Memory: s.memory, Invocation: s.service.Invocation}
+	b := Baseline{
+		Version:    s.version,
+		Status:     s.node.Status,
+		Plan:       s.plan,
+		Memory:     s.memory,
+		Invocation: s.service.Invocation,
+	}
 	for _, i := range s.instances {
 		if healthy(i) {
 			b.Running = append(b.Running, i.ID)
@@ -133,7 +141,8 @@ func (r Root) Watch(ctx context.Context, logger *slog.Logger) error {
 		t.Phase = Trying
 		logger.Info("upgrading", "from", t.Before.Version, "to", t.Version)
 		t.Reason = r.try(ctx, t)
-		if t.Phase = Passed; t.Reason != "" {
+		t.Phase = Passed
+		if t.Reason != "" {
 			t.Phase = Reverting
 		}
 	case (t.Phase == Begun || t.Phase == Trying) && rebooted:
@@ -177,7 +186,8 @@ func (r Root) try(ctx context.Context, t Trial) (failure string) {
 	if err != nil {
 		return "installation failed: " + err.Error()
 	}
-	g, restarted := gate{Trial: t}, time.Now()
+	g := gate{Trial: t}
+	restarted := time.Now()
 	tick := time.NewTicker(sampleEvery)
 	defer tick.Stop()
 	for {
