@@ -97,7 +97,7 @@ func (w *world) is(t *testing.T, installs string, state workload.UpgradeState, m
 	}
 }
 
-func TestOrder(t *testing.T) {
+func TestOneSubUpgradesBeforeTheMasters(t *testing.T) {
 	for name, c := range map[string]struct {
 		before, after func(*world)
 		want          string
@@ -147,7 +147,7 @@ func TestPlanRefusals(t *testing.T) {
 	}
 }
 
-func TestWaits(t *testing.T) {
+func TestUpgradeWaitsForPreparedNodesAndAllMasters(t *testing.T) {
 	w := newWorld("m1", "m2", "m3", "s1").start(t)
 	w.get("m3").progress = workload.UpgradeProgress{}
 	w.is(t, "", workload.UpgradeRunning, "waiting for m3 to check and fetch the release")
@@ -208,8 +208,8 @@ func TestPausesAfterRestore(t *testing.T) {
 	}
 }
 
-// TestBackReachesAll: also a board of an earlier run of the same upgrade, and one that is lost the first time.
-func TestBackReachesAll(t *testing.T) {
+// This includes a node from an earlier run of the same upgrade, and one that is lost during the first attempt.
+func TestRollbackReachesEveryUpgradedNode(t *testing.T) {
 	w := newWorld("m1", "s1", "s2")
 	w.lose("s2")
 	w.start(t).finish()
@@ -234,8 +234,8 @@ func TestBackReachesAll(t *testing.T) {
 	}
 }
 
-// TestOneAtATime: whatever happens, one board installs at most, and none begins unless the upgrade runs and all masters are there.
-func TestOneAtATime(t *testing.T) {
+// No node begins unless the upgrade is running and all masters are present.
+func TestAtMostOneNodeInstalls(t *testing.T) {
 	names := []string{"m1", "m2", "m3", "s1", "s2"}
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(names...).start(t)

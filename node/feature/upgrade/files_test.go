@@ -77,7 +77,7 @@ func TestRestoreUndoesTheInstaller(t *testing.T) {
 	}
 }
 
-func TestCheck(t *testing.T) {
+func TestCheckRefusesOrdersThatCannotBeInstalled(t *testing.T) {
 	r, now := Root(t.TempDir()), time.Now()
 	if err := os.MkdirAll(r.path(stateDir), 0o755); err != nil {
 		t.Fatal(err)

@@ -10,9 +10,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestGate has a board that must be well for 60 s, and become so within 120 s. It is well but for what a case does to it
-// between two times.
-func TestGate(t *testing.T) {
+// The node must become healthy within 120 s and stay so for 60 s. Each case disturbs it between two times.
+func TestGateRequiresSustainedHealth(t *testing.T) {
 	const ever = 1000
 	for name, c := range map[string]struct {
 		from, to int
@@ -28,7 +27,7 @@ func TestGate(t *testing.T) {
 		"an app is stopped":    {5, ever, func(s *sample) { s.instances[0].State, s.instances[0].Halted = workload.StateStopped, true }, 60, ""},
 		"loses a container":    {0, ever, func(s *sample) { s.instances = nil }, 120, "with the new binary, a container in the node's plan is missing"},
 		"gets no lease":        {0, ever, func(s *sample) { s.instances[0].State = workload.StateStopped }, 120, "with the new binary, shop/web-1 is Stopped"},
-		"another one is ill": {0, ever, func(s *sample) {
+		"another one is unhealthy": {0, ever, func(s *sample) {
 			s.instances = append(s.instances, workload.InstanceStatus{State: workload.StateBackOff})
 		}, 60, ""},
 		"exits":             {3, ever, func(s *sample) { s.service.Ended = "exit-code" }, 3, "the new binary exited"},
