@@ -27,7 +27,8 @@ func ServeNode(n *feature.Node) {
 				continue
 			}
 			if cpu, memory, ok := podman.CgroupCounters("/", c); ok {
-				counters[c.ID[:min(12, len(c.ID))]] = counter{c.Labels[workload.LabelApp] + "/" + c.Labels[workload.LabelService], cpu, memory}
+				service := c.Labels[workload.LabelApp] + "/" + c.Labels[workload.LabelService]
+				counters[c.ID[:min(12, len(c.ID))]] = counter{Service: service, CPU: cpu, Memory: memory}
 			}
 		}
 		return json.NewEncoder(s).Encode(counters)

@@ -54,13 +54,18 @@ var OfNode = op.Op[HistoryQuery, workload.UsageHistory]{
 // core, and memory_used, in MiB. Name is the service's name, and Node is empty.
 var OfApp = op.Op[HistoryQuery, []workload.UsageHistory]{
 	ID: "getAppUsage", Route: "GET /api/v1/apps/{name}/usage", Summary: "show the usage history of an app's services",
-	Needs: auth.AppsRead, On: func(q HistoryQuery) auth.Resource { return auth.OfApp(q.Name) }, Flags: op.NoWait, Check: HistoryQuery.check,
+	Needs: auth.AppsRead,
+	On:    func(q HistoryQuery) auth.Resource { return auth.OfApp(q.Name) },
+	Flags: op.NoWait,
+	Check: HistoryQuery.check,
 }
 
 // OfNodeServices is like OfApp for the instances on one node. Name is APP/SERVICE.
 var OfNodeServices = op.Op[HistoryQuery, []workload.UsageHistory]{
-	ID: "getNodeServiceUsage", Route: "GET /api/v1/nodes/{name}/usage/services", Summary: "show a node's usage history by service",
-	Needs: auth.AppsRead, On: op.Filtered[HistoryQuery], Flags: op.NoWait, Check: HistoryQuery.check,
+	ID:      "getNodeServiceUsage",
+	Route:   "GET /api/v1/nodes/{name}/usage/services",
+	Summary: "show a node's usage history by service",
+	Needs:   auth.AppsRead, On: op.Filtered[HistoryQuery], Flags: op.NoWait, Check: HistoryQuery.check,
 }
 
 // Serve adds the feature to a node.
@@ -142,7 +147,9 @@ func (s *sampler) sample(ctx context.Context) {
 			keys = append(keys, a.Name+"/"+v.Name)
 		}
 	}
-	nodes, instances, at := s.Cluster.Nodes(), s.Cluster.Instances(""), time.Since(s.Usage().Began)
+	nodes := s.Cluster.Nodes()
+	instances := s.Cluster.Instances("")
+	at := time.Since(s.Usage().Began)
 	for _, n := range nodes {
 		keys = append(keys, n.ID)
 	}
@@ -166,7 +173,7 @@ func (s *sampler) sample(ctx context.Context) {
 		s.readings[nodes[i].ID] = r
 		for key, l := range r.services {
 			if strings.Contains(key, "/") && slices.Contains(keys, key) {
-				total[key] = demand{total[key].cpu + l.cpu, total[key].memory + l.memory}
+				total[key] = demand{cpu: total[key].cpu + l.cpu, memory: total[key].memory + l.memory}
 				total[usage.Share(key, nodes[i].ID)] = l
 			}
 		}
@@ -193,7 +200,10 @@ func (s *sampler) read(ctx context.Context, node string, last reading) reading {
 				used = c.CPU
 			}
 			l := r.services[c.Service]
-			r.services[c.Service] = demand{l.cpu + 100*used.Seconds()/r.at.Sub(last.at).Seconds(), l.memory + float64(c.Memory)/(1<<20)}
+			r.services[c.Service] = demand{
+				cpu:    l.cpu + 100*used.Seconds()/r.at.Sub(last.at).Seconds(),
+				memory: l.memory + float64(c.Memory)/(1<<20),
+			}
 		}
 	}
 	return r
