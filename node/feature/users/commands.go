@@ -85,7 +85,8 @@ type rightsFlags struct {
 
 func (f rightsFlags) rights(command string) (auth.Rights, error) {
 	if f.Role == nil {
-		return auth.Rights{}, api.Invalidf("piccolo %s: --role is missing", command).WithHint("use viewer, operator, admin or metrics")
+		return auth.Rights{}, api.Invalidf("piccolo %s: --role is missing", command).
+			WithHint("use viewer, operator, admin or metrics")
 	}
 	r := auth.Rights{Role: auth.Role(*f.Role), Exec: f.Exec != nil && *f.Exec}
 	for _, list := range f.App {
@@ -98,7 +99,9 @@ func (f rightsFlags) rights(command string) (auth.Rights, error) {
 
 // rightsCells returns the ROLE and APPS columns.
 func rightsCells(r auth.Rights) (role, apps string) {
-	if role, apps = string(r.Role), strings.Join(r.Apps, ", "); r.Exec {
+	role = string(r.Role)
+	apps = strings.Join(r.Apps, ", ")
+	if r.Exec {
 		role += " with exec"
 	}
 	return role, cmp.Or(apps, "all")

@@ -67,7 +67,8 @@ func (m *manager) allKeys(ctx context.Context) ([]auth.KeyRecord, error) {
 }
 
 func (m *manager) createKey(ctx context.Context, p auth.Principal, r api.KeyRequest) (api.Key, error) {
-	ttl, invalid := api.MaxTokenTTL, auth.ValidateUserName(r.Name)
+	ttl := api.MaxTokenTTL
+	invalid := auth.ValidateUserName(r.Name)
 	if r.TTL != nil {
 		ttl = time.Duration(*r.TTL)
 	}
@@ -82,7 +83,13 @@ func (m *manager) createKey(ctx context.Context, p auth.Principal, r api.KeyRequ
 	case len(r.Description) > api.MaxDescription:
 		return api.Key{}, api.Invalidf("create key: description is too long (%d bytes): the limit is %d", len(r.Description), api.MaxDescription)
 	}
-	token, t, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: m.h.Cluster.Fingerprint(), User: r.Name, TTL: ttl, Now: m.h.Now(), Description: r.Description})
+	token, t, err := auth.NewAPIToken(auth.APIOptions{
+		Fingerprint: m.h.Cluster.Fingerprint(),
+		User:        r.Name,
+		TTL:         ttl,
+		Now:         m.h.Now(),
+		Description: r.Description,
+	})
 	if err != nil {
 		return api.Key{}, err
 	}
@@ -90,7 +97,8 @@ func (m *manager) createKey(ctx context.Context, p auth.Principal, r api.KeyRequ
 	k := auth.KeyRecord{Token: t, Rights: r.Rights}
 	rights, err := m.storeKey(ctx, p, k)
 	if errors.Is(err, store.ErrNotFound) {
-		return api.Key{}, api.NotFoundf("user %q not found", r.Name).WithHint("to create an API key with its own role, run `piccolo key create %s --role ROLE`", r.Name)
+		return api.Key{}, api.NotFoundf("user %q not found", r.Name).
+			WithHint("to create an API key with its own role, run `piccolo key create %s --role ROLE`", r.Name)
 	} else if err != nil {
 		return api.Key{}, err
 	}
@@ -122,7 +130,8 @@ func (m *manager) storeKey(ctx context.Context, p auth.Principal, k auth.KeyReco
 	if err != nil {
 		return rights, err
 	}
-	if n := len(all); n >= maxKeys || len(slices.DeleteFunc(all, func(o auth.KeyRecord) bool { return o.Token.User != name })) >= maxKeysOfUser {
+	ofOtherUser := func(o auth.KeyRecord) bool { return o.Token.User != name }
+	if n := len(all); n >= maxKeys || len(slices.DeleteFunc(all, ofOtherUser)) >= maxKeysOfUser {
 		return rights, topology.Invalidf("too many keys: the limit is %d in total and %d per name; run `piccolo key rm` to remove one", maxKeys, maxKeysOfUser)
 	}
 	return rights, records.Commit(ctx, m.keys.Put(k.Token.ID, 0, k), m.users.Check(name, u.Revision))

@@ -70,7 +70,8 @@ func (m *manager) signIn(ctx context.Context, _ auth.Principal, r api.SignInRequ
 		}
 		return api.Session{}, err
 	}
-	p, until := auth.Holder(u.Name, u.Rights), m.h.Now().Add(auth.SessionLifetime).UTC().Truncate(time.Second)
+	p := auth.Holder(u.Name, u.Rights)
+	until := m.h.Now().Add(auth.SessionLifetime).UTC().Truncate(time.Second)
 	m.h.Cluster.Record(ctx, p, "sign in", u.Name, nil)
 	return api.Session{User: showUser(u), Token: u.Session(until).Reveal(), ExpiresAt: until}, nil
 }
@@ -92,7 +93,8 @@ func (m *manager) checkPassword(ctx context.Context, name string, password auth.
 		}
 		defer debug.FreeOSMemory()
 		right := u.HasPassword(password)
-		if m.countFailures(who, right); !right {
+		m.countFailures(who, right)
+		if !right {
 			return fmt.Errorf("%w: incorrect user name or password", auth.ErrUnauthenticated)
 		}
 		return nil
@@ -120,16 +122,18 @@ func (m *manager) countFailures(who []string, right bool) {
 	defer m.mu.Unlock()
 	for _, key := range who {
 		f := m.failures[key]
-		if delete(m.failures, key); right {
+		delete(m.failures, key)
+		if right {
 			continue
 		}
 		if len(m.failures) >= maxFailures { // evict the lowest count, so that a flood of new names cannot reset an attacked one
-			delete(m.failures, slices.MinFunc(slices.Collect(maps.Keys(m.failures)), func(a, b string) int { return m.failures[a].count - m.failures[b].count }))
+			byCount := func(a, b string) int { return m.failures[a].count - m.failures[b].count }
+			delete(m.failures, slices.MinFunc(slices.Collect(maps.Keys(m.failures)), byCount))
 		}
 		if time.Since(f.last) > 24*time.Hour {
 			f.count = 0
 		}
-		m.failures[key] = failures{f.count + 1, time.Now()}
+		m.failures[key] = failures{count: f.count + 1, last: time.Now()}
 	}
 }
 

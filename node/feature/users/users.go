@@ -31,7 +31,8 @@ var (
 // is enough to sign a session, so it is as secret as the password.
 func RevokeAll(ctx context.Context, st *store.Member) error {
 	o := records.Options{Store: st}
-	users, keys := records.NewDirect[auth.UserRecord](o, userKind), records.NewDirect[auth.KeyRecord](o, keyKind)
+	users := records.NewDirect[auth.UserRecord](o, userKind)
+	keys := records.NewDirect[auth.KeyRecord](o, keyKind)
 	all, _, err := users.List(ctx)
 	for i := 0; err == nil && i < len(all); i++ {
 		_, err = users.Update(ctx, records.Writer{}, all[i].Key, func(u *auth.UserRecord) error {
@@ -70,7 +71,8 @@ func Serve(h *feature.Host) {
 		h: h, hashing: make(chan struct{}, 1), uses: newUseLog(), failures: map[string]failures{},
 	}
 	// Credentials have no mirror, so that a revocation applies on every master at once.
-	m.users, m.keys = feature.OpenDirect[auth.UserRecord](h, userKind), feature.OpenDirect[auth.KeyRecord](h, keyKind)
+	m.users = feature.OpenDirect[auth.UserRecord](h, userKind)
+	m.keys = feature.OpenDirect[auth.KeyRecord](h, keyKind)
 	op.Handle(h.Router, api.ListUsers, m.listUsers)
 	op.Handle(h.Router, api.AddUser, m.addUser)
 	op.Handle(h.Router, api.PatchUser, m.patchUser)
@@ -80,7 +82,8 @@ func Serve(h *feature.Host) {
 	op.HandleAction(h.Router, api.RemoveKey, m.removeKey)
 	op.Handle(h.Router, api.SignIn, m.signIn)
 	m.trackUse()
-	h.Hooks.CheckKey, h.Hooks.CheckSession = m.checkKey, m.checkSession
+	h.Hooks.CheckKey = m.checkKey
+	h.Hooks.CheckSession = m.checkSession
 }
 
 // mayGrant allows only root on a master to create or change administrators, so that a stolen token cannot create more.
@@ -104,7 +107,8 @@ func showUser(u auth.UserRecord) api.User {
 
 func noUser(name string, err error) error {
 	if errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrInvalid) {
-		return api.NotFoundf("user %q not found", topology.Shorten(name)).WithHint("run `piccolo user ls` to list the users")
+		return api.NotFoundf("user %q not found", topology.Shorten(name)).
+			WithHint("run `piccolo user ls` to list the users")
 	}
 	return err
 }
@@ -127,7 +131,8 @@ func (m *manager) addUser(ctx context.Context, p auth.Principal, r api.UserReque
 	}
 	u := auth.UserRecord{Name: r.Name, Rights: r.Rights, CreatedAt: m.h.Now().UTC(), CreatedBy: p.Creator(api.Origin(ctx))}
 	if err = m.storeUser(ctx, u); errors.Is(err, store.ErrExists) {
-		return api.User{}, api.Conflictf("user %s already exists", r.Name).WithHint("run `piccolo user set %s --role ROLE` to change the role", r.Name)
+		return api.User{}, api.Conflictf("user %s already exists", r.Name).
+			WithHint("run `piccolo user set %s --role ROLE` to change the role", r.Name)
 	}
 	return showUser(u), err
 }
