@@ -114,8 +114,7 @@ func brokenLinks(links []gossip.Link, nodes []topology.Node) map[string][]topolo
 	for _, l := range links {
 		if from, to := names[l.From], names[l.To]; from != "" && to != "" {
 			shown := topology.Link{From: from, To: to}
-			out[l.From] = append(out[l.From], shown)
-			out[l.To] = append(out[l.To], shown)
+			out[l.From], out[l.To] = append(out[l.From], shown), append(out[l.To], shown)
 		}
 	}
 	return out
