@@ -184,7 +184,7 @@ func (a *app) appPage(w io.Writer, d api.AppDetail) {
 		fmt.Fprintf(w, "  last healthy revision: %d\n", d.Running)
 	}
 	if d.Reason != "" {
-		fmt.Fprintf(w, "  %s\n", sanitize(briefReason(d)))
+		fmt.Fprintf(w, "  %s\n", sanitize(d.Reason))
 	}
 	for _, line := range d.Log {
 		fmt.Fprintf(w, "    %s\n", sanitize(line))
@@ -197,19 +197,6 @@ func (a *app) appPage(w io.Writer, d api.AppDetail) {
 	a.instanceTable(d.Instances).write(w)
 	a.endpointLines(w, d.Endpoints)
 	a.networkWarnings(d.AppStatus)
-}
-
-// briefReason returns an app's reason without the reasons of its instances, which the table below it has.
-func briefReason(d api.AppDetail) string {
-	reason := d.Reason
-	for _, s := range d.Services {
-		for _, i := range d.Instances {
-			if outage, repeats := strings.CutSuffix(s.Down, ": "+i.Reason); repeats && i.Service == s.Name {
-				reason = strings.Replace(reason, s.Down, outage, 1)
-			}
-		}
-	}
-	return reason
 }
 
 // maxEndpoints limits the list so that the page fits on one screen.

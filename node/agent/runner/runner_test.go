@@ -119,7 +119,7 @@ func TestAddressesOfAnotherCluster(t *testing.T) {
 			i.Networks = map[string]workload.Network{"net": {Name: "mine", Subnets: []string{"10.9.8.32/27"}}}
 		}))
 		r.after(time.Second / 2) // the second attempt comes after 0.8 s at the earliest
-		r.want("web", workload.StateBackOff, "`podman network rm -f left`")
+		r.want("web", workload.StateBackOff, "sudo podman network rm -f left`")
 	})
 }
 
