@@ -123,6 +123,10 @@ func TestAnonymousVolumes(t *testing.T) {
 	for _, ref := range []string{old, d.oldCopy(on, "/var/notes"), d.oldCopy(other, data)} {
 		d.piccolo(first, ok(), "volume rm --old --yes "+ref)
 	}
+	on.PowerCut() // it must not undo the deletions
+	d.shows(first, "node ls", on.Name+" .*NotReady")
+	on.Start()
+	d.states(ready, isReady, on)
 	d.expect(on, ok(`^$`), "podman", "volume", "ls", "-q")
 
 	t.Log("a move takes them along")
