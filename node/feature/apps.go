@@ -21,6 +21,7 @@ type Status interface {
 	States() (out []apps.State)
 	Paths() map[string]workload.KeptPaths
 	AwaitsJob(app string) bool
+	Removals() uint64
 	Files(kind workload.FileKind) []workload.File
 }
 

@@ -35,8 +35,10 @@ type forgetter struct {
 	h    *feature.Host
 	term store.Term
 	seen map[string]workload.App
-	// owed has the removed apps that each node has yet to forget. A node without an entry was not asked in this term.
+	// owed has the removed apps that each node has yet to forget. A node without an entry must be asked what it has.
 	owed map[string][]string
+	// removals is the count of removed apps at the last step.
+	removals uint64
 }
 
 func (f *forgetter) step(ctx context.Context, w records.Writer) (again time.Duration) {
@@ -49,6 +51,11 @@ func (f *forgetter) step(ctx context.Context, w records.Writer) (again time.Dura
 	maps.DeleteFunc(f.owed, func(id string, _ []string) bool {
 		return !slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.ID == id })
 	})
+	if removals := f.h.Status().Removals(); removals != f.removals {
+		// An app may have come and gone between two steps. Only the nodes then know its name.
+		f.removals = removals
+		maps.DeleteFunc(f.owed, func(_ string, owed []string) bool { return len(owed) == 0 })
+	}
 	removed := f.removed()
 	for _, n := range nodes {
 		owed, asked := f.owed[n.ID]

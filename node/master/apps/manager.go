@@ -110,6 +110,7 @@ type Manager struct {
 	revisions        *mirror.Table[workload.App]
 	rollouts         *mirror.Table[workload.Rollout]
 	secrets, configs *mirror.Table[workload.File]
+	removals         atomic.Uint64
 	// left holds the app data left on removed nodes, by node ID.
 	left *mirror.Table[workload.LeftData]
 	// paths holds the host paths that have data, by node ID.
@@ -143,7 +144,7 @@ type Manager struct {
 func New(o Options) *Manager {
 	m := &Manager{opts: o, replan: make(chan struct{}, 1), imagesUsed: make(chan struct{}, 1), statusChanged: make(chan struct{}, 1)}
 	m.Hooks.Plans = map[string]PlanHook{}
-	m.apps = mirror.New(o.Store, o.Logger, "apps", "app", func(string, *workload.AppRecord, *workload.AppRecord) { m.workChanged() })
+	m.apps = mirror.New(o.Store, o.Logger, "apps", "app", m.appChanged)
 	m.revisions = mirror.New(o.Store, o.Logger, "revisions", "revision", func(string, *workload.App, *workload.App) { m.workChanged() })
 	// Otherwise an app would seem removed for a moment during each deploy, and features would delete its records.
 	mirror.Refers(m.apps, m.revisions, func(r *workload.AppRecord) string { return revisionKey(r.Name, r.Revision) })
@@ -285,3 +286,13 @@ func (m *Manager) rolloutChanged(_ string, _, new *workload.Rollout) {
 		m.opts.LogEvent(workload.Event{Kind: "App", App: new.App, Message: "app " + new.App + " said: " + line, Output: true})
 	}
 }
+
+func (m *Manager) appChanged(_ string, _, record *workload.AppRecord) {
+	if record == nil {
+		m.removals.Add(1)
+	}
+	m.workChanged()
+}
+
+// Removals returns the number of apps that were removed since this master started.
+func (m *Manager) Removals() uint64 { return m.removals.Load() }
