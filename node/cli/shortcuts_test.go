@@ -84,8 +84,9 @@ func TestNoDestructiveSuggestions(t *testing.T) {
 					t.Errorf("%s: %v", strings.Join(slip, " "), err)
 				}
 			}
+			asksOnlyInAConflict := c.Name == "plan" || c.Name == "deploy"
 			for _, f := range c.Flags {
-				if f.Names()[0] == "yes" && !destructive(c) && c.Name != "plan" {
+				if f.Names()[0] == "yes" && !destructive(c) && !asksOnlyInAConflict {
 					t.Errorf("%s asks before it acts, and is no destructive command", strings.Join(here, " "))
 				}
 			}
