@@ -74,12 +74,13 @@ func WriteFile(dir *os.Root, f workload.ProjectFile) error {
 	if f.Private {
 		mode &= 0o700
 	}
-	file, err := dir.OpenFile(f.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
-	if err != nil {
+	if _, err := dir.Lstat(f.Path); !errors.Is(err, fs.ErrNotExist) {
+		return cmp.Or(err, fmt.Errorf("create %s: %w", f.Path, fs.ErrExist))
+	}
+	if err := dir.WriteFile(f.Path, []byte(f.Text), mode); err != nil {
 		return err
 	}
-	_, err = file.WriteString(f.Text)
-	return errors.Join(err, file.Chmod(mode), file.Close())
+	return dir.Chmod(f.Path, mode)
 }
 
 func makeDirectory(dir *os.Root, name string) error {
