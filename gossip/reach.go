@@ -16,6 +16,8 @@ var (
 	ErrRefused = errors.New("connection refused on the gossip port: the process is not running")
 	// ErrUnreachable means that the node replied neither to this node nor to any indirect probe.
 	ErrUnreachable = errors.New("no response")
+	// ErrHostUp accompanies [ErrUnreachable] if the node's kernel has accepted a connection, so it has power and a link.
+	ErrHostUp = errors.New("TCP connects: the process is frozen, has a different ID or key, or UDP is blocked")
 	// ErrDegraded means that the node replies to other nodes but not to this one. See [DegradedError].
 	ErrDegraded = errors.New("reachable only from other nodes")
 	// ErrNoPath means that this node could not send (no route or no carrier) or was stalled. It implies nothing about
@@ -102,7 +104,7 @@ func (m *Mesh) reach(ctx context.Context, r *running, id string, addr netip.Addr
 	first := time.Now().Add(how.every)
 	r.wg.Go(func() { asked <- m.ping(probing, r, id, addr, how) })
 	r.wg.Go(func() { r.probeTCP(probing, addr, m.link(id).reach/maxTCPProbes, probed) })
-	tcp := "no response over TCP either"
+	tcp := errors.New("no response over TCP either")
 	for {
 		select {
 		case err := <-asked:
@@ -112,9 +114,9 @@ func (m *Mesh) reach(ctx context.Context, r *running, id string, addr netip.Addr
 			case errors.Is(err, syscall.ECONNREFUSED):
 				return acked(asked)
 			case err == nil:
-				tcp = "TCP connects: the process is frozen, has a different ID or key, or UDP is blocked"
+				tcp = ErrHostUp
 			default:
-				tcp = "TCP: " + err.Error()
+				tcp = fmt.Errorf("TCP: %v", err)
 			}
 		case <-ctx.Done():
 			return ctx.Err()
@@ -186,7 +188,7 @@ func (m *Mesh) askHelpers(ctx context.Context, r *running, id string, addr netip
 }
 
 // verdict combines the result of the direct ping with those of the indirect probes.
-func (m *Mesh) verdict(ctx context.Context, err error, tcp string, helped <-chan help, unplugged func() bool) error {
+func (m *Mesh) verdict(ctx context.Context, err, tcp error, helped <-chan help, unplugged func() bool) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
@@ -212,7 +214,7 @@ func (m *Mesh) verdict(ctx context.Context, err error, tcp string, helped <-chan
 	case !errors.Is(err, ErrUnreachable):
 		return err
 	}
-	return fmt.Errorf("%w; %s; also unreachable from: [%s], no reply from: [%s]", err, tcp,
+	return fmt.Errorf("%w; %w; also unreachable from: [%s], no reply from: [%s]", err, tcp,
 		strings.Join(miss, " "), strings.Join(mute, " "))
 }
 

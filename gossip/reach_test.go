@@ -34,6 +34,7 @@ func TestReach(t *testing.T) {
 			{"alive", alive.id, alive.addr, nil, ""},
 			{"killed", killed.id, killed.addr, gossip.ErrRefused, ""},
 			{"frozen", frozen.id, frozen.addr, gossip.ErrUnreachable, "TCP connects"},
+			{"frozen, with its host up", frozen.id, frozen.addr, gossip.ErrHostUp, "TCP connects"},
 			{"cut", cut.id, cut.addr, gossip.ErrUnreachable, "no response over TCP"},
 			{"wrong name", "n-99", alive.addr, gossip.ErrUnreachable, "a different ID"},
 			{"no host", alive.id, netip.MustParseAddrPort("10.9.9.9:7946"), gossip.ErrUnreachable, ""},

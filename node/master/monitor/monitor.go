@@ -236,7 +236,7 @@ func (mo *monitor) confirm(ctx context.Context, n topology.Node, s suspicion) (n
 	case <-answered: // alive, but a firewall or another device at its address blocks gossip
 		mo.m.links.setMute(n.ID, true)
 		wake.Up(mo.gone)
-	case !errors.Is(err, gossip.ErrRefused) && mo.excuses(n.ID): // a refusal proves that the process is gone
+	case mo.excuses(n.ID, err):
 		return "return"
 	default:
 		mo.m.opts.Logger.Info("node lost", "node", n.Name, "source", s.source, "error", err)
@@ -285,7 +285,7 @@ func (mo *monitor) statusChanged(n topology.Node) {
 	mo.mu.Lock()
 	defer mo.mu.Unlock()
 	if mo.lost[n.ID] && !lost {
-		mo.recovering[n.ID] = recovery{until: time.Now().Add(recoveryTime)}
+		mo.recovering[n.ID] = mo.recovering[n.ID].returned(time.Now())
 		mo.suspect(n.ID, "return")
 	}
 	mo.lost[n.ID] = lost

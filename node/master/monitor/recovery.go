@@ -1,6 +1,11 @@
 package monitor
 
-import "time"
+import (
+	"errors"
+	"time"
+
+	"piccolo.io/piccolo/gossip"
+)
 
 const (
 	// recoveryTime is how long after its return a node may still be working off a backlog.
@@ -14,11 +19,26 @@ type recovery struct {
 	until time.Time
 	// silent is the start of the current run of failed checks, or zero.
 	silent time.Time
+	// exited means that the node was lost because its daemon had exited, as in an upgrade.
+	exited bool
+}
+
+// returned returns the state of a lost node that responds again.
+func (r recovery) returned(now time.Time) recovery {
+	return recovery{until: now.Add(recoveryTime), exited: r.exited}
 }
 
 // failed returns the state after a failed check, and whether the failure is excused. Each excused
 // failure extends the recovery.
-func (r recovery) failed(now time.Time) (_ recovery, excused bool) {
+func (r recovery) failed(now time.Time, cause error) (_ recovery, excused bool) {
+	if errors.Is(cause, gossip.ErrRefused) {
+		return recovery{exited: true}, false
+	}
+	// A daemon that is starting may stall, but that does not silence the kernel. So this is a new fault, such as a
+	// power cut, and waiting would only delay the failover.
+	if r.exited && !errors.Is(cause, gossip.ErrHostUp) {
+		return recovery{}, false
+	}
 	if r.silent.IsZero() {
 		r.silent = now
 	}
@@ -30,10 +50,10 @@ func (r recovery) failed(now time.Time) (_ recovery, excused bool) {
 }
 
 // excuses records a failed check of a node, and reports whether the node gets more time.
-func (mo *monitor) excuses(id string) (excused bool) {
+func (mo *monitor) excuses(id string, cause error) (excused bool) {
 	mo.mu.Lock()
 	defer mo.mu.Unlock()
-	mo.recovering[id], excused = mo.recovering[id].failed(time.Now())
+	mo.recovering[id], excused = mo.recovering[id].failed(time.Now(), cause)
 	return excused
 }
 
@@ -41,5 +61,7 @@ func (mo *monitor) excuses(id string) (excused bool) {
 func (mo *monitor) answered(id string) {
 	mo.mu.Lock()
 	defer mo.mu.Unlock()
-	mo.recovering[id] = recovery{until: mo.recovering[id].until}
+	r := mo.recovering[id]
+	r.silent = time.Time{}
+	mo.recovering[id] = r
 }

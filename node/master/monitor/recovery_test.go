@@ -1,6 +1,7 @@
 package monitor
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -20,7 +21,7 @@ func TestRecovery(t *testing.T) {
 			case 'a':
 				r.silent = time.Time{}
 			case 'x':
-				r, excused = r.failed(back.Add(time.Duration(second) * time.Second))
+				r, excused = r.failed(back.Add(time.Duration(second)*time.Second), gossip.ErrUnreachable)
 			}
 			if !excused {
 				got = second
@@ -54,4 +55,26 @@ func TestSlowNodeDoesNotFlap(t *testing.T) {
 	}
 	c.Suspect(b, "gossip")
 	c.waitStatus(b, topology.StatusNotReady, topology.ReasonUnreachable)
+}
+
+func TestRestartExcusesOnlyAStalledDaemon(t *testing.T) {
+	stalled := errors.Join(gossip.ErrUnreachable, gossip.ErrHostUp)
+	tests := []struct {
+		name        string
+		loss, check error
+		want        bool
+	}{
+		{name: "stall after a restart", loss: gossip.ErrRefused, check: stalled, want: true},
+		{name: "power cut after a restart", loss: gossip.ErrRefused, check: gossip.ErrUnreachable},
+		{name: "link drops again", loss: gossip.ErrUnreachable, check: gossip.ErrUnreachable, want: true},
+		{name: "exit after a stall", loss: stalled, check: gossip.ErrRefused},
+	}
+	for _, test := range tests {
+		now := time.Now()
+		lost, _ := recovery{}.failed(now, test.loss)
+		_, got := lost.returned(now).failed(now.Add(time.Second), test.check)
+		if got != test.want {
+			t.Errorf("%s: excused = %v, want %v", test.name, got, test.want)
+		}
+	}
 }
