@@ -42,6 +42,8 @@ var forbidden = []struct {
 	{"node/agent", []string{"node/workload/placement", "node/workload/compose"}, "an agent only applies its plan"},
 	{"node/master", []string{"node/agent"}, "the daemon connects master and agent"},
 	{"node/api", []string{"node/agent"}, "clients import the API and must not link the agent"},
+	{"node/cli/internal/kit", []string{"node/daemon"}, "only the commands that act on a board run the daemon"},
+	{"node/cli/internal/daemonlog", []string{"store", "podman"}, "its test binary stays small"},
 }
 
 // owners lists, for each library, the only directories that may import it.
@@ -490,7 +492,7 @@ var readsWording = []string{
 	"podman", "node/api/errors.go", "node/feature/install/provision/shell.go", "node/feature/logship/sinks.go",
 	"node/workload/compose/refused.go", "node/workload/compose/sources.go", "node/workload/rule/expression.go",
 	// These only avoid repetition in what is displayed, and look for no particular words.
-	"node/alerting/message.go", "node/cli/loglimit.go", "node/workload/compose/finding.go",
+	"node/alerting/message.go", "node/cli/internal/daemonlog/loglimit.go", "node/workload/compose/finding.go",
 }
 
 var (

@@ -341,6 +341,6 @@ func (c checkout) declineOnTerminal() int {
 	c.in = "n\n"
 	c.err.Reset()
 	a := c.app(&c.out)
-	a.terminal = func(any) bool { return true }
+	a.IsTerminal = func(any) bool { return true }
 	return a.run(c.t.Context(), []string{"piccolo", "deploy", "-d", c.path})
 }

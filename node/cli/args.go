@@ -10,6 +10,9 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/cli/internal/containercmd"
+	"piccolo.io/piccolo/node/cli/internal/display"
+	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -19,7 +22,7 @@ import (
 //
 // args[0] is the binary name. An unknown flag or command is an error with a suggestion. No argument is dropped or
 // changed, except that "-ojson" becomes "-o json", "help" becomes "--help", "run SERVICE" becomes "app run SERVICE", and
-// projectFlags before the command become its own.
+// kit.ProjectFlags before the command become its own.
 func arrange(root *ucli.App, args []string) ([]string, error) {
 	if len(args) == 0 {
 		return args, nil
@@ -74,7 +77,7 @@ type walk struct {
 	args  []string
 	words []string
 	help  []string
-	// leading holds the projectFlags that precede the command.
+	// leading holds the kit.ProjectFlags that precede the command.
 	leading []string
 }
 
@@ -92,13 +95,13 @@ func (w *walk) readArg(rest []string) ([]string, error) {
 		}
 		return nil, nil
 	case len(arg) > 1 && arg[0] == '-':
-		if flag, n := leadingFlag(rest); n > 0 && len(w.names) == 0 {
+		if flag, n := kit.LeadingFlag(rest); n > 0 && len(w.names) == 0 {
 			w.leading = append(w.leading, flag)
 			return rest[n:], nil
 		}
 		return w.readFlag(rest)
 	case arg == "run" && len(w.names) == 0 && !w.onlyGlobalFlags(rest[1:]): // the daemon has no arguments or flags of its own
-		return append([]string{"app", "run", "--" + shortRunFlag}, rest[1:]...), nil
+		return append([]string{"app", "run", "--" + containercmd.ShortRunFlag}, rest[1:]...), nil
 	case len(w.commands) == 0:
 		w.words = append(w.words, arg)
 		return rest[1:], nil
@@ -245,7 +248,7 @@ func (w *walk) unknownFlag(arg, name string) error {
 	}
 	arg, _, _ = strings.Cut(arg, "=") // the value may be a secret
 	e := api.Invalidf("unknown flag %q for %q", topology.Shorten(arg), strings.Join(w.path, " "))
-	if near := nearest(name, known); near != "" {
+	if near := display.Nearest(name, known); near != "" {
 		return e.WithHint("did you mean --%s? Otherwise %s", near, w.helpHint())
 	}
 	return e.WithHint("%s", w.helpHint())
@@ -265,7 +268,7 @@ func (w *walk) unknownCommand(rest []string) error {
 	if hint := equivalentHint(append(slices.Clone(w.path[1:]), rest...), len(w.path)-1); hint != "" {
 		return e.WithHint("%s", hint)
 	}
-	if near := nearest(word, known); near != "" && !slices.Contains(never, near) {
+	if near := display.Nearest(word, known); near != "" && !slices.Contains(never, near) {
 		return e.WithHint("did you mean %q? Otherwise %s", near, w.helpHint())
 	}
 	return e.WithHint("%s", w.helpHint())

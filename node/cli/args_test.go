@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/cli/internal/kit"
 )
 
 func testProgram() *ucli.App {
@@ -70,8 +71,8 @@ func TestArrangeRefuses(t *testing.T) {
 			t.Errorf("%s: %v, want %s", in, err, want)
 			continue
 		}
-		if classify(err).Kind != api.KindInvalid {
-			t.Errorf("%s: kind %s", in, classify(err).Kind)
+		if kit.Classify(err).Kind != api.KindInvalid {
+			t.Errorf("%s: kind %s", in, kit.Classify(err).Kind)
 		}
 		if strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: the value of an unknown flag is told: %v", in, err)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/cli/internal/boardcmd"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/feature/install/setup"
 )
@@ -40,7 +41,7 @@ func TestBackupToStandardOutput(t *testing.T) {
 	b.out.Reset()
 	b.err.Reset()
 	a := b.app(&b.out)
-	a.terminal = func(any) bool { return true }
+	a.IsTerminal = func(any) bool { return true }
 	b.want(2, a.run(t.Context(), []string{"piccolo", "backup", "save", "-"}), "", "refusing to write a backup to a terminal")
 	if b.out.Len() > 0 {
 		t.Errorf("%d bytes went to the terminal", b.out.Len())
@@ -82,7 +83,7 @@ func TestBackupKey(t *testing.T) {
 	b.want(4, b.do(t.Context(), "backup", "key", file), "", "use --replace if that key is lost")
 	b.daemon.keyless = true
 	b.want(0, b.do(t.Context(), "backup", "key", file), "of cluster farm saved to "+file, "")
-	key, err := readRecoveryKey(file)
+	key, err := boardcmd.ReadRecoveryKey(file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +186,7 @@ func TestBackupKeepsRecoveryKey(t *testing.T) {
 	b.serve()
 	file := b.write("recovery.key", string(b.daemon.key.Encode()))
 	b.want(2, b.do(t.Context(), "backup", "save", file), "", "is a recovery key")
-	if _, err := readRecoveryKey(file); err != nil {
+	if _, err := boardcmd.ReadRecoveryKey(file); err != nil {
 		t.Error(err)
 	}
 }
@@ -201,11 +202,11 @@ func TestBackupRestoreInterruptedLate(t *testing.T) {
 		b.booted, b.in = booted, string(bundle)
 		ctx, interrupt := context.WithCancel(t.Context())
 		a := b.app(&b.out)
-		a.machine.restore = func(ctx context.Context, o setup.RestoreOptions) (setup.RestoreResult, error) {
+		a.board.Machine.Restore = func(ctx context.Context, o setup.RestoreOptions) (setup.RestoreResult, error) {
 			defer interrupt()
 			return b.restore(ctx, o)
 		}
-		a.machine.run = func(ctx context.Context, _ config.Options) error { return ctx.Err() }
+		a.board.Machine.Run = func(ctx context.Context, _ config.Options) error { return ctx.Err() }
 		code := a.run(ctx, []string{"piccolo", "backup", "restore", "-", "--key", b.write("key", string(b.daemon.key.Encode()))})
 		if booted {
 			b.want(130, code, "restored", "run `piccolo status`", "restore", "install", "start", "reload")

@@ -6,22 +6,24 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"piccolo.io/piccolo/node/cli/internal/display"
 )
 
 // A recorded time in the future is shown as a clock error.
 func TestBefore(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC)
-	if got := before(now.Add(-3*time.Hour), now); got != "3h ago" {
+	if got := display.Before(now.Add(-3*time.Hour), now); got != "3h ago" {
 		t.Error(got)
 	}
-	if got := before(now.Add(3*time.Hour), now); !strings.Contains(got, "2026-11-20 ") || !strings.HasSuffix(got, "(this node's clock is behind)") {
+	if got := display.Before(now.Add(3*time.Hour), now); !strings.Contains(got, "2026-11-20 ") || !strings.HasSuffix(got, "(this node's clock is behind)") {
 		t.Error(got)
 	}
 	var printed bytes.Buffer
 	a, later := newApp(Streams{Err: &printed}, Environment{}), now.Add(time.Hour)
-	a.now = func() time.Time { return now }
-	if a.printStaleNotice(&later); !strings.Contains(printed.String(), "(this node's clock is behind): this node's local view") {
+	a.Now = func() time.Time { return now }
+	if a.PrintStaleNotice(&later); !strings.Contains(printed.String(), "(this node's clock is behind): this node's local view") {
 		t.Error(printed.String())
 	}
 }

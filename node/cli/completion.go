@@ -11,6 +11,8 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/cli/internal/kit"
+	"piccolo.io/piccolo/node/cli/internal/settings"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
@@ -85,17 +87,17 @@ complete -c piccolo -f -a '(__piccolo_completion)'
 
 func shells() []string { return []string{"bash", "zsh", "fish"} }
 
-func (a *app) completionCommand() command {
-	return command{
-		path: "completion", args: "SHELL", synopsis: strings.Join(shells(), "|"), usage: "print a shell completion script",
-		examples: []string{"source <(piccolo completion bash)", "piccolo completion zsh > /usr/share/zsh/site-functions/_piccolo",
+func (a *app) completionCommand() kit.Command {
+	return kit.Command{
+		Path: "completion", Args: "SHELL", Synopsis: strings.Join(shells(), "|"), Usage: "print a shell completion script",
+		Examples: []string{"source <(piccolo completion bash)", "piccolo completion zsh > /usr/share/zsh/site-functions/_piccolo",
 			"piccolo completion fish > ~/.config/fish/completions/piccolo.fish"},
-		local: func(c *ucli.Context) error {
+		Local: func(c *ucli.Context) error {
 			script, ok := map[string]string{"bash": bashCompletion, "zsh": zshCompletion, "fish": fishCompletion}[c.Args().First()]
 			if !ok {
 				return api.Invalidf("unsupported shell %q", topology.Shorten(c.Args().First())).WithHint("use bash, zsh or fish")
 			}
-			_, err := fmt.Fprint(a.streams.Out, script)
+			_, err := fmt.Fprint(a.Streams.Out, script)
 			return err
 		},
 	}
@@ -148,7 +150,7 @@ func (a *app) complete(ctx context.Context, program *ucli.App, typed []string) {
 
 func (a *app) offer(found []string) {
 	for _, word := range found {
-		fmt.Fprintln(a.streams.Out, word)
+		fmt.Fprintln(a.Streams.Out, word)
 	}
 }
 
@@ -187,9 +189,9 @@ func valuesOf(flag string) []string {
 	case "pull":
 		return []string{string(workload.PullNever), string(workload.PullMissing), string(workload.PullAlways)}
 	}
-	for _, s := range settingTable() {
-		if flag == s.name || flag == s.alias {
-			return s.words
+	for _, s := range settings.Table() {
+		if flag == s.Name || flag == s.Alias {
+			return s.Words
 		}
 	}
 	return nil
@@ -209,7 +211,7 @@ func (a *app) argumentsOf(ctx context.Context, w *walk) []string {
 	case strings.HasPrefix(name, "FILE"), path == "deploy":
 		return []string{filesWanted}
 	case name == "LEVEL":
-		return append(logLevels(), "default")
+		return append(settings.LogLevels(), "default")
 	case len(w.words) > 0:
 		return a.servicesOfApp(ctx, w)
 	}
@@ -219,7 +221,7 @@ func (a *app) argumentsOf(ctx context.Context, w *walk) []string {
 	case "secret create", "secret rm", "config create", "config rm", "config show":
 		return a.known(ctx, w, fileNames(workload.FileKind(w.names[0])))
 	case "context use", "context rm":
-		cs, _ := a.readContexts() // empty on error
+		cs, _ := a.ReadContexts() // empty on error
 		var names []string
 		for _, s := range cs.Contexts {
 			names = append(names, s.Name)
@@ -257,12 +259,12 @@ var offered = lean.Regexp(`^[a-zA-Z0-9][a-zA-Z0-9._/-]*=?$`)
 
 // known fetches completion candidates from the cluster.
 func (a *app) known(ctx context.Context, w *walk, request func(context.Context, *client.HTTP) ([]string, error)) []string {
-	s, err := resolve(w.global, a.env.Lookup)
+	s, err := settings.Resolve(w.global, a.Env.Lookup)
 	if err != nil {
 		return nil
 	}
-	a.settings = s
-	conn, err := a.dial()
+	a.Settings = s
+	conn, err := a.Dial()
 	if err != nil {
 		return nil
 	}

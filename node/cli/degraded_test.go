@@ -6,6 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/cli/internal/appcmd"
+	"piccolo.io/piccolo/node/cli/internal/clustercmd"
+	"piccolo.io/piccolo/node/cli/internal/display"
+	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -15,8 +19,8 @@ func TestDegradedNodeIsShown(t *testing.T) {
 	show := func() (list, page string) {
 		var l, p bytes.Buffer
 		a := newApp(Streams{Out: &l, Err: &p}, Environment{})
-		a.nodeTable([]topology.Node{n}, "").write(&l)
-		a.nodePage(&p, n)
+		a.cluster.NodeTable([]topology.Node{n}, "").Write(&l)
+		a.cluster.NodePage(&p, n)
 		return l.String(), p.String()
 	}
 	if list, page := show(); strings.Contains(list+page, "egraded") || !strings.Contains(page, "wifi") {
@@ -27,15 +31,15 @@ func TestDegradedNodeIsShown(t *testing.T) {
 	if !strings.Contains(list, "Ready (degraded)") || !strings.Contains(page, "board1 gets no response from board3") {
 		t.Errorf("a degraded node:\n%s%s", list, page)
 	}
-	if statusColor(statusCell(n)) != yellow {
+	if display.StatusColor(clustercmd.StatusCell(n)) != display.Yellow {
 		t.Error("it is painted as if nothing were wrong")
 	}
 }
 
 // The hint for an unreachable registry must not blame the Compose file.
 func TestUnreachableRegistryHint(t *testing.T) {
-	err := settledError(workload.AppStatus{Name: "shop", State: workload.AppPaused, Reason: "web 1 on board2: BackOff: pull image nginx: the registry cannot be reached"})
-	if hint := classify(err).Hint; !strings.Contains(hint, "network, its DNS") || strings.Contains(hint, "file") {
+	err := appcmd.SettledError(workload.AppStatus{Name: "shop", State: workload.AppPaused, Reason: "web 1 on board2: BackOff: pull image nginx: the registry cannot be reached"})
+	if hint := kit.Classify(err).Hint; !strings.Contains(hint, "network, its DNS") || strings.Contains(hint, "file") {
 		t.Errorf("the hint is %q", hint)
 	}
 }
@@ -49,7 +53,7 @@ func TestFailedRestartMessage(t *testing.T) {
 	} {
 		st.Name, st.Revision = "shop", 3
 		st.SetWhy(workload.ReasonPullNoRegistry.Say("no luck"))
-		e := classify(settledError(st))
+		e := kit.Classify(appcmd.SettledError(st))
 		if e.Message != want || !strings.Contains(e.Hint, "its DNS") || strings.HasSuffix(e.Hint, "restart it again") != (st.Running == 3) {
 			t.Errorf("got %q with the hint %q, want %q", e.Message, e.Hint, want)
 		}
@@ -58,7 +62,7 @@ func TestFailedRestartMessage(t *testing.T) {
 
 func TestFailedRevisionOfADegradedApp(t *testing.T) {
 	st := workload.AppStatus{Name: "shop", State: workload.AppDegraded, Revision: 3, Running: 2, Log: []string{"bad input"}}
-	if text := settledError(st).Error(); !strings.Contains(text, "rolled back to revision 2") || !strings.Contains(text, "bad input") {
+	if text := appcmd.SettledError(st).Error(); !strings.Contains(text, "rolled back to revision 2") || !strings.Contains(text, "bad input") {
 		t.Error(text)
 	}
 }

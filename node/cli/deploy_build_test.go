@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/cli/internal/appcmd"
+	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
@@ -74,8 +76,8 @@ func TestBuildForOtherMachines(t *testing.T) {
 		{"", []string{"riscv64", "riscv64"}, "linux/riscv64"},
 		{"linux/arm/v7", []string{"arm64"}, "linux/arm64"},
 	} {
-		err := fitsNodes(compose.Build{Service: "web", Platform: c.platform}, c.nodes)
-		if (err == nil) != (c.hint == "") || err != nil && !strings.HasSuffix(classify(err).Hint, c.hint) {
+		err := appcmd.FitsNodes(compose.Build{Service: "web", Platform: c.platform}, c.nodes)
+		if (err == nil) != (c.hint == "") || err != nil && !strings.HasSuffix(kit.Classify(err).Hint, c.hint) {
 			t.Errorf("for %q on %q: %v, want the hint %q", c.platform, c.nodes, err, c.hint)
 		}
 	}
@@ -88,14 +90,14 @@ func TestImageOnlyHere(t *testing.T) {
 	a := newApp(Streams{}, Environment{Lookup: func(name string) (string, bool) { return docker, name == "DOCKER_HOST" }})
 	d := api.Deployment{Revision: 2, Loose: []string{"app:1", "other:1", "pulled:1"}}
 	waits := workload.InstanceStatus{Image: "app:1", Revision: 2, State: workload.StateBackOff, Reason: "pull image app:1: the registry does not allow it: denied; attempt 2 in 1s"}
-	if err := a.checkLocalOnly(t.Context(), d, waits); err == nil || classify(err).Message != "image app:1 exists only on this machine: run `piccolo image push app:1`" {
+	if err := a.apps.CheckLocalOnly(t.Context(), d, waits); err == nil || kit.Classify(err).Message != "image app:1 exists only on this machine: run `piccolo image push app:1`" {
 		t.Error(err)
 	}
 	made, other, known, pulled, full := waits, waits, waits, waits, waits
 	pulled.Image, full.Reason = "pulled:1", "pull image app:1: the disk of this node is full; attempt 2 in 1s"
 	made.Container, other.Image, known.Image = "0123", "other:1", "app:1@sha256:"+strings.Repeat("0", 64)
 	for _, i := range []workload.InstanceStatus{made, other, known, pulled, full} {
-		if err := a.checkLocalOnly(t.Context(), d, i); err != nil {
+		if err := a.apps.CheckLocalOnly(t.Context(), d, i); err != nil {
 			t.Errorf("%+v: %v", i, err)
 		}
 	}

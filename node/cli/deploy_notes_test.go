@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/cli/internal/boardcmd"
+	"piccolo.io/piccolo/node/cli/internal/settings"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/editor"
 	"piccolo.io/piccolo/node/feature/install/provision"
@@ -76,7 +78,7 @@ func (b *bench) deployCopy(files map[string]string, flags ...string) string {
 	defer cancel()
 	var out bytes.Buffer
 	a := b.app(&out)
-	a.streams.Err = &out
+	a.Streams.Err = &out
 	if code := a.run(ctx, append([]string{"piccolo", "deploy", dir}, flags...)); code != 0 {
 		b.t.Fatalf("exit code = %d, want 0:\n%s", code, &out)
 	}
@@ -152,7 +154,7 @@ func TestInstallPrintsASharedWarningOnce(t *testing.T) {
 		{Address: "pi2", Warnings: []string{"slow card", "journal"}},
 		{Address: "pi3"},
 	}
-	newApp(Streams{}, Environment{}).installPage(&out, installOutput{Report: provision.Report{Boards: boards}})
+	newApp(Streams{}, Environment{}).board.InstallPage(&out, boardcmd.InstallOutput{Report: provision.Report{Boards: boards}})
 	const want = "pi1, pi2:\n  Warning: journal\n\npi2:\n  Warning: slow card\n"
 	if _, got, _ := strings.Cut(out.String(), "\n\n"); got != want {
 		t.Errorf("after the table, got:\n%swant:\n%s", got, want)
@@ -169,8 +171,8 @@ func TestBackupListBeginsWithVolumes(t *testing.T) {
 	} {
 		var out strings.Builder
 		a := newApp(Streams{}, Environment{})
-		a.settings = settings{"output": format}
-		a.backupTable(list, scheduled).write(&out)
+		a.Settings = settings.Values{"output": format}
+		a.board.BackupTable(list, scheduled).Write(&out)
 		var kinds []string
 		for line := range strings.Lines(out.String()) {
 			kinds = append(kinds, strings.Fields(line)[0])

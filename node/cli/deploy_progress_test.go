@@ -11,10 +11,10 @@ import (
 func TestPipedProgress(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
-	p := newApp(Streams{Err: &out}, Environment{}).newRolloutProgress()
+	p := newApp(Streams{Err: &out}, Environment{}).apps.NewRolloutProgress()
 	status := workload.AppStatus{Name: "shop", Revision: 2, Services: []workload.ServiceStatus{{Name: "db", Wanted: 1}, {Name: "front", Wanted: 2}}}
 	step := func(db, first, second workload.InstanceState) {
-		p.update(status, []workload.InstanceStatus{
+		p.Update(status, []workload.InstanceStatus{
 			{Service: "db", Revision: 1, NodeName: "a", State: workload.StateHealthy},
 			{Service: "db", Revision: 2, Node: "a", NodeName: "a", State: db},
 			{Service: "front", Slot: "1", Revision: 2, NodeName: "b", State: first},
@@ -22,7 +22,7 @@ func TestPipedProgress(t *testing.T) {
 		})
 	}
 	step(workload.StatePending, workload.StatePending, workload.StatePending)
-	p.pulls = []pulls.Pull{{Node: "a", Bytes: 3 << 20}}
+	p.Pulls = []pulls.Pull{{Node: "a", Bytes: 3 << 20}}
 	step(workload.StatePulling, workload.StateHealthy, workload.StateBackOff)
 	step(workload.StateHealthy, workload.StateHealthy, workload.StateBackOff)
 	step(workload.StateHealthy, workload.StateHealthy, workload.StateHealthy)

@@ -15,6 +15,9 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/cli/internal/appcmd"
+	"piccolo.io/piccolo/node/cli/internal/display"
+	"piccolo.io/piccolo/node/cli/internal/settings"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 )
@@ -52,8 +55,8 @@ func TestNotes(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		a := newApp(Streams{Err: &out}, Environment{})
-		a.settings = settings{"output": output}
-		a.notes(all)
+		a.Settings = settings.Values{"output": output}
+		a.apps.PrintNotes(all)
 		if lines := strings.Count(out.String(), "\n"); !strings.HasPrefix(out.String(), want) || output == "table" && lines != 2 || output == "wide" && lines != len(all) {
 			t.Errorf("%s:\n%s", output, &out)
 		}
@@ -100,7 +103,7 @@ func TestDeployThroughARestart(t *testing.T) {
 		b.serveWith(mux)
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second) // the retries take about a second
 		defer cancel()
-		st, err := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}).followApp(ctx, b.client(), api.Deployment{App: app, Revision: 2})
+		st, err := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}).apps.FollowApp(ctx, b.client(), api.Deployment{App: app, Revision: 2})
 		if got := fmt.Sprint(err); want == "" && (err != nil || st.State != workload.AppRunning) || want != "" && got != want {
 			t.Errorf("%s: %+v, %v", app, st, err)
 		}
@@ -138,7 +141,7 @@ func TestDeployWaitsForARestartingNode(t *testing.T) {
 		})
 		b := newBench(t)
 		b.serveWith(mux)
-		st, err := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}).followApp(t.Context(), b.client(), api.Deployment{App: "shop"})
+		st, err := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}).apps.FollowApp(t.Context(), b.client(), api.Deployment{App: "shop"})
 		if err != nil || st.State != want {
 			t.Errorf("node lost for %s: got %s, %v, want %s", lostFor, st.State, err, want)
 		}
@@ -148,7 +151,7 @@ func TestDeployWaitsForARestartingNode(t *testing.T) {
 // The command shows the master's verdict, even if its own clock would give another.
 func TestPublishedVerdictIsFinal(t *testing.T) {
 	lost := []workload.InstanceStatus{{App: "shop", Node: "n1", State: workload.StateLost, Since: time.Now()}}
-	if v, again := verdict(workload.AppStatus{Name: "shop", State: workload.AppDegraded, Verdict: workload.VerdictDegraded}, lost); v != workload.VerdictDegraded || again != 0 {
+	if v, again := appcmd.Verdict(workload.AppStatus{Name: "shop", State: workload.AppDegraded, Verdict: workload.VerdictDegraded}, lost); v != workload.VerdictDegraded || again != 0 {
 		t.Errorf("got %s and %s", v, again)
 	}
 }
@@ -168,7 +171,7 @@ func TestPagesFit(t *testing.T) {
 		{0, 4, "SERVICE   REASON\nweb       \x1b[31mit ended\x1b[0m with exit code 3\n… and 2 more\n"},
 		{4, 3, "SERV\n… an\n"},
 	} {
-		if got := cut(page, c.columns, c.rows); got != c.want {
+		if got := display.Cut(page, c.columns, c.rows); got != c.want {
 			t.Errorf("%d x %d: %q, want %q", c.columns, c.rows, got, c.want)
 		}
 	}

@@ -20,6 +20,9 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/cli/internal/boardcmd"
+	"piccolo.io/piccolo/node/cli/internal/kit"
+	"piccolo.io/piccolo/node/cli/internal/settings"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/feature/install/preflight"
@@ -98,21 +101,21 @@ func (b *bench) write(name, content string) string {
 	return path
 }
 
-func (b *bench) machine() machine {
-	return machine{
-		restore: b.restore,
-		init: func(_ context.Context, o setup.InitOptions) (setup.InitResult, error) {
+func (b *bench) machine() boardcmd.Machine {
+	return boardcmd.Machine{
+		Restore: b.restore,
+		Init: func(_ context.Context, o setup.InitOptions) (setup.InitResult, error) {
 			b.did, b.init = append(b.did, "init"), o
 			return setup.InitResult{NodeID: "n-000000000001", Name: "board-1", Cluster: "farm", API: "10.0.0.1:7443", JoinCommand: "piccolo join 10.0.0.1:7443 --token pic1.a.b.c", AdminToken: "/d/admin.token"}, b.fail
 		},
-		join: func(_ context.Context, o setup.JoinOptions) (setup.JoinResult, error) {
+		Join: func(_ context.Context, o setup.JoinOptions) (setup.JoinResult, error) {
 			b.did, b.join = append(b.did, "join"), o
 			if o.Role == "" {
 				o.Role = topology.RoleSub
 			}
 			return setup.JoinResult{NodeID: "n-000000000001", Name: "board-1", Cluster: "farm", Role: o.Role, Master: "10.0.0.1:7443", Already: b.member, Warnings: []string{"slow card"}}, b.fail
 		},
-		run: func(ctx context.Context, o config.Options) error {
+		Run: func(ctx context.Context, o config.Options) error {
 			b.did, b.ran = append(b.did, "run"), o
 			if b.fail != nil {
 				return b.fail
@@ -122,9 +125,9 @@ func (b *bench) machine() machine {
 			<-ctx.Done()
 			return nil
 		},
-		traces: func(config.Options) (bool, error) { return !b.empty, nil },
-		reset:  func(context.Context, config.Options) error { b.did = append(b.did, "reset"); return b.fail },
-		check: func(_ context.Context, _ config.Options, c preflight.CheckOptions) (readiness.Report, []readiness.FixResult, error) {
+		Traces: func(config.Options) (bool, error) { return !b.empty, nil },
+		Reset:  func(context.Context, config.Options) error { b.did = append(b.did, "reset"); return b.fail },
+		Check: func(_ context.Context, _ config.Options, c preflight.CheckOptions) (readiness.Report, []readiness.FixResult, error) {
 			b.did = append(b.did, fmt.Sprintf("check %s %v", c.Master, c.Fix))
 			r := readiness.Report{Gate: readiness.GateJoin, Results: []readiness.Result{
 				{Check: "gossip", Severity: readiness.SeveritySkipped, Found: "not asked"},
@@ -155,10 +158,15 @@ type fakeService struct {
 }
 
 func (s *fakeService) Running(context.Context) (bool, error) { return s.running, nil }
-func (s *fakeService) Install(context.Context) error         { s.did = append(s.did, "install"); return nil }
-func (s *fakeService) Reload(context.Context) error          { s.did = append(s.did, "reload"); return nil }
-func (s *fakeService) Stop(context.Context) error            { s.did = append(s.did, "stop"); return nil }
-func (s *fakeService) Disable(context.Context) error         { s.did = append(s.did, "disable"); return nil }
+
+func (s *fakeService) Install(context.Context) error { s.did = append(s.did, "install"); return nil }
+
+func (s *fakeService) Reload(context.Context) error { s.did = append(s.did, "reload"); return nil }
+
+func (s *fakeService) Stop(context.Context) error { s.did = append(s.did, "stop"); return nil }
+
+func (s *fakeService) Disable(context.Context) error { s.did = append(s.did, "disable"); return nil }
+
 func (s *fakeService) Start(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -180,10 +188,10 @@ func (b *bench) do(ctx context.Context, args ...string) int {
 // app returns a CLI for this machine that writes its results to out.
 func (b *bench) app(out io.Writer) *app {
 	a := newApp(Streams{In: strings.NewReader(b.in), Out: out, Err: &b.err}, Environment{Lookup: from(b.env), Build: Build{Version: "v1", Time: "2026-11-01T00:00:00Z"}})
-	a.machine = b.machine()
-	a.booted = func() bool { return b.booted }
-	a.root = func() bool { return true }
-	a.newUnit = func(o unit.Options) (service, error) { b.service.opts = o; return b.service, nil }
+	a.board.Machine = b.machine()
+	a.board.Booted = func() bool { return b.booted }
+	a.IsRoot = func() bool { return true }
+	a.board.NewUnit = func(o unit.Options) (boardcmd.Service, error) { b.service.opts = o; return b.service, nil }
 	return a
 }
 
@@ -239,10 +247,10 @@ func TestInitForeground(t *testing.T) {
 		b.booted = args[1] == "--foreground" // the second case has no systemd
 		ctx, cancel := context.WithCancel(t.Context())
 		a := newApp(Streams{In: strings.NewReader(""), Out: writerFunc(func(p []byte) { b.out.Write(p); cancel() }), Err: &b.err}, Environment{Lookup: from(b.env)})
-		a.machine, a.booted, a.root = b.machine(), func() bool { return b.booted }, func() bool { return true }
+		a.board.Machine, a.board.Booted, a.IsRoot = b.machine(), func() bool { return b.booted }, func() bool { return true }
 		code := a.run(ctx, append([]string{"piccolo"}, args...))
 		b.want(0, code, `"join_command": "piccolo join `, "", "init", "run")
-		var answer initOutput
+		var answer boardcmd.InitOutput
 		if err := json.Unmarshal(b.out.Bytes(), &answer); err != nil || answer.ReadySeconds <= 0 || answer.NodeID != "n-000000000001" {
 			t.Errorf("%v: %s", err, b.out.String())
 		}
@@ -377,13 +385,13 @@ func TestNotReadyInTimeSaysWhy(t *testing.T) {
 	b.daemon.status = topology.StatusInitializing
 	b.serve()
 	a := newApp(Streams{Out: &b.out, Err: &b.err}, Environment{Lookup: from(b.env)})
-	s, err := resolve(from(nil), from(b.env))
+	s, err := settings.Resolve(from(nil), from(b.env))
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.settings = s
-	err = a.waitReady(t.Context(), "n-000000000001", 300_000_000)
-	if err == nil || classify(err).Kind.Codes().Exit != 5 || !strings.Contains(err.Error(), "status is Initializing") {
+	a.Settings = s
+	err = a.board.WaitReady(t.Context(), "n-000000000001", 300_000_000)
+	if err == nil || kit.Classify(err).Kind.Codes().Exit != 5 || !strings.Contains(err.Error(), "status is Initializing") {
 		t.Errorf("%v", err)
 	}
 
@@ -391,12 +399,12 @@ func TestNotReadyInTimeSaysWhy(t *testing.T) {
 	b = newBench(t)
 	b.daemon.stale = true
 	b.serve()
-	if s, err = resolve(from(nil), from(b.env)); err != nil {
+	if s, err = settings.Resolve(from(nil), from(b.env)); err != nil {
 		t.Fatal(err)
 	}
-	a.settings = s
-	err = a.waitReady(t.Context(), "n-000000000001", 300_000_000)
-	if err == nil || classify(err).Kind.Codes().Exit != 5 || !strings.Contains(err.Error(), "mode is Offline: no master answers") {
+	a.Settings = s
+	err = a.board.WaitReady(t.Context(), "n-000000000001", 300_000_000)
+	if err == nil || kit.Classify(err).Kind.Codes().Exit != 5 || !strings.Contains(err.Error(), "mode is Offline: no master answers") {
 		t.Errorf("%v", err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"piccolo.io/piccolo/node/cli/internal/containercmd"
 	"piccolo.io/piccolo/node/host/runtest"
 )
 
@@ -31,7 +32,7 @@ func TestOlderFormsOfExecLeaveTheInputToTheScript(t *testing.T) {
 		runtest.OK(t, err)
 		b.err.Reset()
 		a := b.app(&b.out)
-		a.streams.In = list
+		a.Streams.In = list
 		code := a.run(t.Context(), strings.Fields("piccolo "+line))
 		rest, err := io.ReadAll(list)
 		runtest.OK(t, err)
@@ -52,7 +53,7 @@ func TestPipeOfASlowWriterCountsAsInput(t *testing.T) {
 	runtest.OK(t, err)
 	defer r.Close()
 	defer w.Close()
-	if !mayHaveInput(r) {
+	if !containercmd.MayHaveInput(r) {
 		t.Error("mayHaveInput(an open, empty pipe) = false, want true")
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/cli/internal/containercmd"
+	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -22,7 +24,7 @@ func TestInstancesByName(t *testing.T) {
 	for target, want := range map[string]string{
 		"shop/agent/roof": "agentn-2", "shop/agent/n-1": "agentn-1", "shop/agent/2": "agentn-1", "shop/web/2": "web2", "shop/web": "web1", "shop/web/roof": "",
 	} {
-		found, err := instances(list, target)
+		found, err := containercmd.Instances(list, target)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +47,7 @@ func TestNamedAsInCompose(t *testing.T) {
 	list := []workload.Container{box("a1", "shop-web-1-0d1f", "exited"), box("b2", "shop-web-1-77ab", "running"), {ID: "c3", Name: "--", State: "running"}}
 	for word, want := range map[string]string{"shop-web-1": "b2", "shop-web-1-0d1f": "a1", "--": "c3", "shop-web": "", "shop-web-2": ""} {
 		got := ""
-		for _, c := range named(list, word) {
+		for _, c := range kit.Named(list, word) {
 			got += c.ID
 		}
 		if got != want {
@@ -60,7 +62,7 @@ func TestExecAvoidsOutgoingContainers(t *testing.T) {
 		list = append(list, workload.Container{Name: id, Labels: map[string]string{workload.LabelInstance: id}})
 	}
 	states := []workload.InstanceStatus{{ID: "stopping", State: workload.StateStopping}, {ID: "new", State: workload.StateRunning}}
-	if got := staying(list, states); len(got) != 1 || got[0].Name != "new" || len(staying(list, nil)) != len(list) {
-		t.Errorf("got %v, and %v without states", got, staying(list, nil))
+	if got := containercmd.Staying(list, states); len(got) != 1 || got[0].Name != "new" || len(containercmd.Staying(list, nil)) != len(list) {
+		t.Errorf("got %v, and %v without states", got, containercmd.Staying(list, nil))
 	}
 }

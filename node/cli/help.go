@@ -7,6 +7,8 @@ import (
 	"unicode"
 
 	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/cli/internal/settings"
 )
 
 // tasks lists the top-level commands by task. Each entry is "  COMMAND, COMMAND\tdescription".
@@ -78,9 +80,9 @@ func helpTemplate(path string) string {
 
 // settingsHelp lists either the daemon's settings or the client's.
 func settingsHelp(daemon bool) (lines string) {
-	for _, s := range settingTable() {
-		if !s.hidden && daemon == (s.node || s.name == "config") {
-			lines += "   " + s.flag().String() + "\n"
+	for _, s := range settings.Table() {
+		if !s.Hidden && daemon == (s.Node || s.Name == "config") {
+			lines += "   " + s.Flag().String() + "\n"
 		}
 	}
 	return lines

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/cli/internal/imagecmd"
 	"piccolo.io/piccolo/node/feature/images/archive"
 	"piccolo.io/piccolo/node/workload"
 )
@@ -39,8 +40,8 @@ func TestPushResumesAfterFailover(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(api.ImageStatus{})
 	})
 	b.serveWith(mux)
-	p := &pusher{a: newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}), conn: b.client(), pause: time.Millisecond, detach: true}
-	if _, err := p.send(t.Context(), "app:1", archive.Image{Digest: blob.Digest, Blobs: []archive.Blob{blob}}); err != nil || sent != 2 || asked != 2 {
+	p := &imagecmd.Pusher{Session: newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}).Session, Conn: b.client(), Pause: time.Millisecond, Detach: true}
+	if _, err := p.Send(t.Context(), "app:1", archive.Image{Digest: blob.Digest, Blobs: []archive.Blob{blob}}); err != nil || sent != 2 || asked != 2 {
 		t.Errorf("sent %d times, asked for the name %d times: %v", sent, asked, err)
 	}
 }

@@ -20,6 +20,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/cli/internal/imagecmd"
+	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/featuretest"
 )
 
@@ -183,17 +185,17 @@ func TestSlowCard(t *testing.T) {
 	for name, x := range map[string]struct {
 		here int64         // bytes that the master has
 		each time.Duration // the time between two clock readings
-		want int           // attempts; the master completes the blob after 2*sendTries
+		want int           // attempts; the master completes the blob after 2*imagecmd.SendTries
 	}{
-		"whole": {blob.Size, time.Second, 2 * sendTries},
-		"part":  {blob.Size - 1, time.Second, sendTries},
-		"stuck": {blob.Size, verifyTimeout, sendTries},
+		"whole": {blob.Size, time.Second, 2 * imagecmd.SendTries},
+		"part":  {blob.Size - 1, time.Second, imagecmd.SendTries},
+		"stuck": {blob.Size, imagecmd.VerifyTimeout, imagecmd.SendTries},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tries := 0
 			mux := http.NewServeMux()
 			mux.HandleFunc("GET /api/v1/blobs/{digest}/upload", func(w http.ResponseWriter, _ *http.Request) {
-				_ = json.NewEncoder(w).Encode(api.BlobUpload{Digest: blob.Digest, Offset: x.here, Complete: tries == 2*sendTries})
+				_ = json.NewEncoder(w).Encode(api.BlobUpload{Digest: blob.Digest, Offset: x.here, Complete: tries == 2*imagecmd.SendTries})
 			})
 			b := newBench(t)
 			mux.HandleFunc("PATCH /api/v1/blobs/{digest}", func(w http.ResponseWriter, _ *http.Request) {
@@ -202,10 +204,10 @@ func TestSlowCard(t *testing.T) {
 			})
 			b.serveWith(mux)
 			a, now := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}), time.Now()
-			a.now = func() time.Time { now = now.Add(x.each); return now }
-			p := &pusher{a: a, conn: b.client(), pause: time.Millisecond}
-			_, err := p.sendBlob(t.Context(), blob, &progress{a: a, w: io.Discard})
-			if tries != x.want || (err == nil) != (x.want > sendTries) {
+			a.Now = func() time.Time { now = now.Add(x.each); return now }
+			p := &imagecmd.Pusher{Session: a.Session, Conn: b.client(), Pause: time.Millisecond}
+			_, err := p.SendBlob(t.Context(), blob, &kit.Progress{Session: a.Session, Writer: io.Discard})
+			if tries != x.want || (err == nil) != (x.want > imagecmd.SendTries) {
 				t.Errorf("after %d tries, want %d: %v", tries, x.want, err)
 			}
 		})
@@ -222,8 +224,8 @@ func TestPushDoesNotAwaitLostMaster(t *testing.T) {
 	b.serveWith(mux)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	p := &pusher{a: b.app(&b.out), conn: b.client()}
-	if p.awaitCopy(ctx, &api.ImageStatus{HeldBy: []string{"board-1"}}); ctx.Err() != nil {
+	p := &imagecmd.Pusher{Session: b.app(&b.out).Session, Conn: b.client()}
+	if p.AwaitCopy(ctx, &api.ImageStatus{HeldBy: []string{"board-1"}}); ctx.Err() != nil {
 		t.Errorf("waited for the lost master: %s", b.err.String())
 	}
 }

@@ -3,10 +3,11 @@ package cli
 import (
 	"strings"
 	"testing"
-
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/cli/internal/clustercmd"
+	"piccolo.io/piccolo/node/cli/internal/kit"
 )
 
 // Invalid input gets a clear message and the right exit code, and does not change the machine.
@@ -117,7 +118,7 @@ func TestTopologyFileNamesTheField(t *testing.T) {
 		"name: farm\ntype: mesh": `invalid type "mesh"`,
 		"name: [farm]":           "cannot unmarshal",
 	} {
-		if _, err := parseTopology("f", []byte(text)); err == nil || !strings.Contains(err.Error(), want) || classify(err).Kind.Codes().Exit != 2 {
+		if _, err := clustercmd.ParseTopology("f", []byte(text)); err == nil || !strings.Contains(err.Error(), want) || kit.Classify(err).Kind.Codes().Exit != 2 {
 			t.Errorf("%q: %v, want %s", text, err, want)
 		}
 	}
@@ -125,7 +126,7 @@ func TestTopologyFileNamesTheField(t *testing.T) {
 
 func TestAddressesOfAMaster(t *testing.T) {
 	for _, master := range []string{"10.0.0.1", "10.0.0.1:7443", "::1", "[::1]", "[::1]:7443", "fe80::1%eth0", "[fe80::1%eth0]", "board-1.lan", "board-1:80"} {
-		if err := checkMaster(master); err != nil {
+		if err := kit.CheckMaster(master); err != nil {
 			t.Errorf("%s: %v", master, err)
 		}
 	}
@@ -133,7 +134,7 @@ func TestAddressesOfAMaster(t *testing.T) {
 
 // The node lists in a topology file are ignored.
 func TestTopologyFileFromBeforeAJoin(t *testing.T) {
-	got, err := parseTopology("f", []byte("name: farm\ntype: basic\nmaster_nodes: [a]\nsub_nodes: [b, c]\nconfig: {heartbeat_interval: 10s, log_level: info, approval: token}\n"))
+	got, err := clustercmd.ParseTopology("f", []byte("name: farm\ntype: basic\nmaster_nodes: [a]\nsub_nodes: [b, c]\nconfig: {heartbeat_interval: 10s, log_level: info, approval: token}\n"))
 	if err != nil || got.MasterNodes != nil || got.SubNodes != nil || got.Name != "farm" {
 		t.Errorf("%+v, %v", got, err)
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/topology"
 )
@@ -35,8 +36,8 @@ func TestLoginOutlivesItsMaster(t *testing.T) {
 	}
 	knows := func(want ...string) {
 		t.Helper()
-		cs, err := b.app(&b.out).readContexts()
-		if s, _ := cs.find("farm"); err != nil || !slices.Equal(s.Masters, want) {
+		cs, err := b.app(&b.out).ReadContexts()
+		if s, _ := cs.Find("farm"); err != nil || !slices.Equal(s.Masters, want) {
 			t.Errorf("the context has the other masters %q, want %q: %v", s.Masters, want, err)
 		}
 	}
@@ -65,18 +66,18 @@ func TestLoginOutlivesItsMaster(t *testing.T) {
 }
 
 func TestTokenForAServer(t *testing.T) {
-	cs := contexts{Current: "farm", Contexts: []savedContext{
+	cs := kit.Contexts{Current: "farm", Contexts: []kit.SavedContext{
 		{Name: "farm", Server: "https://10.0.0.1:7443", Masters: []string{"https://10.0.0.2:7443"}, Token: "farm's"},
 		{Name: "home", Server: "https://10.0.0.2:7443", Masters: []string{"https://10.1.0.2:7443"}, Token: "home's"},
 	}}
 	for server, want := range map[string]string{
 		"https://10.0.0.1": "farm's", "https://10.0.0.2": "home's", "https://10.1.0.2": "home's", "https://board-3": "farm's",
 	} {
-		if got := cs.tokenFor(server); got != want {
+		if got := cs.TokenFor(server); got != want {
 			t.Errorf("%s: %q, want %q", server, got, want)
 		}
 	}
-	if cs.Current = ""; cs.tokenFor("https://board-3") != "" {
+	if cs.Current = ""; cs.TokenFor("https://board-3") != "" {
 		t.Error("without a current context a token is sent to an unknown server")
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/net/http/httpproxy"
 
+	"piccolo.io/piccolo/node/cli/internal/boardcmd"
 	"piccolo.io/piccolo/node/cluster/config"
 )
 
@@ -13,7 +14,7 @@ import (
 func TestProxyIsForRegistries(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "http://proxy.example:3128")
 	t.Setenv("NO_PROXY", "registry.lan")
-	proxy, err := proxyFromEnvironment()
+	proxy, err := boardcmd.ProxyFromEnvironment()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +28,7 @@ func TestProxyIsForRegistries(t *testing.T) {
 		}
 	}
 	t.Setenv("NO_PROXY", "")
-	if err := thisMachine().run(t.Context(), config.Options{DataDir: t.TempDir(), RunDir: t.TempDir()}); err == nil {
+	if err := boardcmd.ThisMachine().Run(t.Context(), config.Options{DataDir: t.TempDir(), RunDir: t.TempDir()}); err == nil {
 		t.Fatal("a machine without a cluster runs")
 	}
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://192.168.1.11:2380/raft", nil)

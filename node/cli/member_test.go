@@ -11,6 +11,9 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/cli/internal/boardcmd"
+	"piccolo.io/piccolo/node/cli/internal/display"
+	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/feature/install/setup"
@@ -92,13 +95,13 @@ func TestInterruptedRecoveryIsNoFailure(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := untilRecovered(ctx, conn, 2); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "the recovery continues") {
+	if err := boardcmd.UntilRecovered(ctx, conn, 2); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "the recovery continues") {
 		t.Error(err)
 	}
 }
 
 func TestMalformedSavedToken(t *testing.T) {
-	if _, err := newBench(t).app(io.Discard).dialServer("https://127.0.0.1", "nonsense"); classify(err).Kind != api.KindInvalid {
+	if _, err := newBench(t).app(io.Discard).DialServer("https://127.0.0.1", "nonsense"); kit.Classify(err).Kind != api.KindInvalid {
 		t.Error(err)
 	}
 }
@@ -109,8 +112,8 @@ func TestDumbTerminalHasNoColor(t *testing.T) {
 		name, value, _ := strings.Cut(env, "=")
 		b.env[name] = value
 		a := b.app(&b.out)
-		a.terminal = func(any) bool { return true }
-		if got := a.paint(red, "x"); (got != "x") != color {
+		a.IsTerminal = func(any) bool { return true }
+		if got := a.Paint(display.Red, "x"); (got != "x") != color {
 			t.Errorf("%s: %q", env, got)
 		}
 	}

@@ -28,7 +28,7 @@ func TestNewKeys(t *testing.T) {
 			b.booted, b.service.running = true, true
 			b.write("piccolo.yaml", "data_dir: "+b.env["PICCOLO_DATA_DIR"]+"\n")
 			a := b.app(&b.out)
-			a.machine.newKeys = func(ctx context.Context, o setup.NewKeysOptions) (setup.NewKeysResult, error) {
+			a.board.Machine.NewKeys = func(ctx context.Context, o setup.NewKeysOptions) (setup.NewKeysResult, error) {
 				return setup.NewKeysResult{
 					InitResult: setup.InitResult{NodeID: "n-000000000001", JoinCommand: "piccolo join --rekey"},
 					Nodes:      []string{"board-2", "board-3"}, Masters: []string{"board-2"},

@@ -59,7 +59,7 @@ func TestIslandIsShown(t *testing.T) {
 	}
 	var list, page bytes.Buffer
 	a := newApp(Streams{Out: &list, Err: &page}, Environment{})
-	a.nodeTable(nodes, "").write(&list)
+	a.cluster.NodeTable(nodes, "").Write(&list)
 	rows := strings.Split(list.String(), "\n")
 	for i, want := range []string{"NAME ROLE STATUS REACHED PLAN REASONS", "board1 master Ready no -", "board2 sub Ready - 104", "board3 sub Ready yes 90"} {
 		if got := strings.Join(strings.Fields(rows[i]), " "); !strings.HasPrefix(got, want) {

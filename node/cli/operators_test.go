@@ -15,6 +15,9 @@ import (
 
 	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/cli/internal/clustercmd"
+	"piccolo.io/piccolo/node/cli/internal/containercmd"
+	"piccolo.io/piccolo/node/cli/internal/display"
 )
 
 // Each example in docs/alerts.md is valid and survives a round trip through `alert config`.
@@ -62,7 +65,7 @@ func TestVerifyExport(t *testing.T) {
 		var e auth.AuditEntry
 		var line bytes.Buffer
 		e, head = head.Append(auth.AuditEntry{Operation: operation, Outcome: "ok"})
-		if err := encodeJSON(&line, e, ""); err != nil {
+		if err := display.EncodeJSON(&line, e, ""); err != nil {
 			t.Fatal(err)
 		}
 		lines = append(lines, line.String())
@@ -78,7 +81,7 @@ func TestVerifyExport(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if v, err := verifyExport(file); !strings.Contains(fmt.Sprint(v.First, v.Last, v.Problems, err), want) {
+		if v, err := clustercmd.VerifyExport(file); !strings.Contains(fmt.Sprint(v.First, v.Last, v.Problems, err), want) {
 			t.Errorf("%+v, %v, want %s", v, err, want)
 		}
 	}
@@ -86,7 +89,7 @@ func TestVerifyExport(t *testing.T) {
 
 func TestSparkline(t *testing.T) {
 	values := []*float32{new(float32(0)), nil, new(float32(35)), new(float32(70))}
-	if got := sparkline(values) + fmt.Sprint(metricCells("cpu_percent", values)); got != "▁·▅█[CPU 0% 35% 70%]" {
+	if got := containercmd.Sparkline(values) + fmt.Sprint(containercmd.MetricCells("cpu_percent", values)); got != "▁·▅█[CPU 0% 35% 70%]" {
 		t.Error(got)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"piccolo.io/piccolo/node/cli/internal/display"
 )
 
 // Strings keep their type and content, also for YAML 1.1 parsers.
@@ -18,7 +20,7 @@ func TestYAMLKeepsStrings(t *testing.T) {
 		"a\u202eb\u2066": `"a\u202eb\u2066"`,
 	} {
 		var out bytes.Buffer
-		if err := writeYAML(&out, map[string]string{"camera": value}); err != nil {
+		if err := display.WriteYAML(&out, map[string]string{"camera": value}); err != nil {
 			t.Errorf("%q: %v", value, err)
 			continue
 		}
@@ -28,7 +30,7 @@ func TestYAMLKeepsStrings(t *testing.T) {
 		}
 	}
 	var out bytes.Buffer
-	if err := writeYAML(&out, map[string]any{"on": true, "n": 7}); err != nil || out.String() != "\"n\": 7\n\"on\": true\n" {
+	if err := display.WriteYAML(&out, map[string]any{"on": true, "n": 7}); err != nil || out.String() != "\"n\": 7\n\"on\": true\n" {
 		t.Errorf("%s, %v", &out, err)
 	}
 }
@@ -38,7 +40,7 @@ func TestJSONEscapesControls(t *testing.T) {
 	t.Parallel()
 	value := "bär <&>\x1b[2J\x7f\u009b2J\u202etxt.exe\u2066\u200d👩‍🔧"
 	var out bytes.Buffer
-	if err := writeJSON(&out, value); err != nil {
+	if err := display.WriteJSON(&out, value); err != nil {
 		t.Fatal(err)
 	}
 	if want := `"bär <&>\u001b[2J\u007f\u009b2J\u202etxt.exe\u2066` + "\u200d👩‍🔧\"\n"; out.String() != want {
@@ -50,8 +52,8 @@ func TestJSONEscapesControls(t *testing.T) {
 	}
 	var next bytes.Buffer
 	a := newApp(Streams{Out: &next}, Environment{})
-	a.settings["output"] = "json"
-	if program, err := a.printNext(value); !program || err != nil || next.String() != out.String() {
+	a.Settings["output"] = "json"
+	if program, err := a.PrintNext(value); !program || err != nil || next.String() != out.String() {
 		t.Errorf("as one of many answers: %s, %v", &next, err)
 	}
 }

@@ -3,6 +3,8 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"piccolo.io/piccolo/node/cli/internal/boardcmd"
 )
 
 func TestCommandsOnAMac(t *testing.T) {
@@ -12,7 +14,7 @@ func TestCommandsOnAMac(t *testing.T) {
 	} {
 		var out strings.Builder
 		a := newApp(Streams{In: strings.NewReader(""), Out: &out, Err: &out}, Environment{Build: Build{Version: "v1"}})
-		a.system, a.machine = "darwin", machine{}
+		a.system, a.board.Machine = "darwin", boardcmd.Machine{}
 		code := a.run(t.Context(), strings.Fields("piccolo "+command))
 		if !strings.Contains(out.String(), says) || (code == 2) != strings.Contains(says, "Linux") {
 			t.Errorf("%s: exit code %d: %s", command, code, &out)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"piccolo.io/piccolo/node/cli/internal/appcmd"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
@@ -74,7 +75,7 @@ func TestCommandsInAProject(t *testing.T) {
 	}
 	b.want(2, b.do(t.Context(), "stop", ""), "", "APP is empty")
 	a := b.app(&b.out)
-	a.terminal = func(any) bool { return true }
+	a.IsTerminal = func(any) bool { return true }
 	b.want(0, a.run(t.Context(), []string{"piccolo", "down", "--yes"}), "App shop removed", "")
 
 	// Outside a project, exec leaves the input to the calling script.
@@ -166,7 +167,7 @@ func TestDefaultPlatform(t *testing.T) {
 		{mixed, "a", "linux/mips/v7"},
 		{nil, "", ""},
 	} {
-		if got := defaultPlatform(workload.Placement{Node: c.pin}, c.nodes); got != c.want {
+		if got := appcmd.DefaultPlatform(workload.Placement{Node: c.pin}, c.nodes); got != c.want {
 			t.Errorf("pinned to %q on %d nodes: got %q, want %q", c.pin, len(c.nodes), got, c.want)
 		}
 	}

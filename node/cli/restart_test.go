@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/cli/internal/boardcmd"
 	"piccolo.io/piccolo/node/cluster/datadir"
 )
 
@@ -22,9 +23,9 @@ func TestFailedStarts(t *testing.T) {
 		code int
 		want string
 	}{
-		{fmt.Errorf("read node.json: %w", datadir.ErrNewer), exitNoRestart, "install that release\nHint: then run `systemctl restart piccolo`\n"},
-		{fmt.Errorf("read node.json: %w", datadir.ErrDamaged), exitNoRestart, "damaged"},
-		{fmt.Errorf("run: %w", datadir.ErrNotMember), exitNoRestart, "belongs to no cluster"},
+		{fmt.Errorf("read node.json: %w", datadir.ErrNewer), boardcmd.ExitNoRestart, "install that release\nHint: then run `systemctl restart piccolo`\n"},
+		{fmt.Errorf("read node.json: %w", datadir.ErrDamaged), boardcmd.ExitNoRestart, "damaged"},
+		{fmt.Errorf("run: %w", datadir.ErrNotMember), boardcmd.ExitNoRestart, "belongs to no cluster"},
 		{errors.New("the disk of /srv is not mounted"), 1, "not mounted"},
 	} {
 		b.fail, b.did = tc.err, nil
@@ -52,7 +53,7 @@ func TestFailedStarts(t *testing.T) {
 
 func TestStartPause(t *testing.T) {
 	for failures, want := range map[int]time.Duration{0: 0, 1: 0, 2: time.Second, 3: 2 * time.Second, 7: 32 * time.Second, 8: time.Minute, 100000: time.Minute} {
-		if got := startPause(failures); got != want {
+		if got := boardcmd.StartPause(failures); got != want {
 			t.Errorf("after %d failed starts: %v, want %v", failures, got, want)
 		}
 	}

@@ -15,6 +15,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/cli/internal/clustercmd"
+	"piccolo.io/piccolo/node/cli/internal/display"
+	"piccolo.io/piccolo/node/cli/internal/kit"
+	"piccolo.io/piccolo/node/cli/internal/settings"
 	"piccolo.io/piccolo/node/host/runtest"
 )
 
@@ -37,43 +41,43 @@ func TestEverySettingHasThreeSources(t *testing.T) {
 		"output": "yaml", "log-level": "debug", "log-format": "json", "server": "https://a:1", "certificate-lifetime": "1m0s",
 		"api-port": "1", "gossip-port": "2", "etcd-peer-port": "3", "link": "wan", "discovery": "off", "network": "10.9.0.0/16", "cluster": "farm",
 	}
-	for _, s := range settingTable() {
-		if s.name == "config" {
+	for _, s := range settings.Table() {
+		if s.Name == "config" {
 			continue
 		}
-		t.Run(s.name, func(t *testing.T) {
-			v := other[s.name]
+		t.Run(s.Name, func(t *testing.T) {
+			v := other[s.Name]
 			if v == "" {
 				v = "/of/the/file"
 			}
-			path := writeFile(t, s.key()+": "+v+"\n")
+			path := writeFile(t, s.Key()+": "+v+"\n")
 			config := map[string]string{"PICCOLO_CONFIG": path}
 			check := func(what, want string, flags, env map[string]string) {
 				t.Helper()
-				got, err := resolve(from(flags), from(env))
+				got, err := settings.Resolve(from(flags), from(env))
 				if err != nil {
 					t.Fatalf("%s: %v", what, err)
 				}
-				if got[s.name] != want {
-					t.Errorf("%s: %q, want %q", what, got[s.name], want)
+				if got[s.Name] != want {
+					t.Errorf("%s: %q, want %q", what, got[s.Name], want)
 				}
 			}
-			check("default", s.value, nil, nil)
+			check("default", s.Value, nil, nil)
 			check("file", v, nil, config)
-			env := map[string]string{"PICCOLO_CONFIG": path, s.env(): s.value}
-			if s.value != "" {
-				check("environment over file", s.value, nil, env)
-				env[s.env()] = v
-				check("flag over environment", s.value, map[string]string{s.name: s.value}, env)
+			env := map[string]string{"PICCOLO_CONFIG": path, s.Env(): s.Value}
+			if s.Value != "" {
+				check("environment over file", s.Value, nil, env)
+				env[s.Env()] = v
+				check("flag over environment", s.Value, map[string]string{s.Name: s.Value}, env)
 			}
-			check("an empty variable says nothing", v, nil, map[string]string{"PICCOLO_CONFIG": path, s.env(): ""})
+			check("an empty variable says nothing", v, nil, map[string]string{"PICCOLO_CONFIG": path, s.Env(): ""})
 		})
 	}
 }
 
 func TestConfigFlagWinsOverVariable(t *testing.T) {
 	a, b := writeFile(t, "log_level: warn"), writeFile(t, "log_level: error")
-	got, err := resolve(from(map[string]string{"config": a}), from(map[string]string{"PICCOLO_CONFIG": b}))
+	got, err := settings.Resolve(from(map[string]string{"config": a}), from(map[string]string{"PICCOLO_CONFIG": b}))
 	if err != nil || got["log-level"] != "warn" {
 		t.Fatalf("%v, %v", got["log-level"], err)
 	}
@@ -100,9 +104,9 @@ func TestBadSettingsNameTheirSource(t *testing.T) {
 		{"missing named file", map[string]string{"config": "/does/not/exist.yaml"}, nil, "read configuration: open /does/not/exist.yaml"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			_, err := resolve(from(tc.flags), from(tc.env))
-			if err == nil || !strings.Contains(err.Error(), tc.want) || classify(err).Kind != api.KindInvalid {
-				t.Errorf("%v (%v), want %s", err, classify(err).Kind, tc.want)
+			_, err := settings.Resolve(from(tc.flags), from(tc.env))
+			if err == nil || !strings.Contains(err.Error(), tc.want) || kit.Classify(err).Kind != api.KindInvalid {
+				t.Errorf("%v (%v), want %s", err, kit.Classify(err).Kind, tc.want)
 			}
 		})
 	}
@@ -126,18 +130,18 @@ func TestFileErrors(t *testing.T) {
 		{"alias", "data_dir: &a /a\nrun_dir: *a\n", "run_dir must be a single value"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			_, err := parseFile("f", []byte(tc.text))
+			_, err := settings.ParseFile("f", []byte(tc.text))
 			if err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("%v, want %s", err, tc.want)
 			}
 		})
 	}
 	for _, empty := range []string{"", "\n", "# only a comment\n", "data_dir:\n", "---\n", "null\n"} {
-		if got, err := parseFile("f", []byte(empty)); err != nil || len(got) != 0 {
+		if got, err := settings.ParseFile("f", []byte(empty)); err != nil || len(got) != 0 {
 			t.Errorf("%q: %v, %v", empty, got, err)
 		}
 	}
-	if _, err := readFile(writeFile(t, strings.Repeat("#", maxFile+1)), true); err == nil || !strings.Contains(err.Error(), "larger than") {
+	if _, err := settings.ReadFile(writeFile(t, strings.Repeat("#", settings.MaxFile+1)), true); err == nil || !strings.Contains(err.Error(), "larger than") {
 		t.Errorf("huge file: %v", err)
 	}
 }
@@ -181,7 +185,7 @@ func TestLocalLogLevelOverridesPlan(t *testing.T) {
 func TestUpdateFileKeepsComments(t *testing.T) {
 	path := writeFile(t, "# mine\ndata_dir: /a # old\n#api_port: 7443\nlog_level: warn\n")
 	set := map[string]string{"data_dir": "/b: c", "api_port": "7444"}
-	if err := updateFile(path, set); err != nil {
+	if err := settings.UpdateFile(path, set); err != nil {
 		t.Fatal(err)
 	}
 	got, err := os.ReadFile(path)
@@ -193,17 +197,17 @@ func TestUpdateFileKeepsComments(t *testing.T) {
 		t.Error(diff)
 	}
 	before, _ := os.Stat(path)
-	if err := updateFile(path, set); err != nil {
+	if err := settings.UpdateFile(path, set); err != nil {
 		t.Fatal(err)
 	}
 	if after, _ := os.Stat(path); !os.SameFile(before, after) {
 		t.Error("the file was written again though nothing changed")
 	}
-	if err := updateFile(filepath.Join(t.TempDir(), "new", "f.yaml"), nil); err != nil {
+	if err := settings.UpdateFile(filepath.Join(t.TempDir(), "new", "f.yaml"), nil); err != nil {
 		t.Error(err)
 	}
 	odd := writeFile(t, "{data_dir: /a}\n")
-	if err := updateFile(odd, map[string]string{"run_dir": "/r"}); err == nil || !strings.Contains(err.Error(), "manually") {
+	if err := settings.UpdateFile(odd, map[string]string{"run_dir": "/r"}); err == nil || !strings.Contains(err.Error(), "manually") {
 		t.Errorf("flow style: %v", err)
 	}
 }
@@ -226,17 +230,17 @@ func TestSpans(t *testing.T) {
 		0: "now", 999 * time.Millisecond: "now", 3 * time.Second: "3s ago", 119 * time.Second: "119s ago", 2 * time.Minute: "2m ago",
 		119 * time.Minute: "119m ago", 3 * time.Hour: "3h ago", 48 * time.Hour: "2d ago", -500 * time.Millisecond: "now", -time.Hour: "in 60m", -30 * 24 * time.Hour: "in 30d",
 	} {
-		if got := ago(now.Add(-d), now); got != want {
+		if got := display.Ago(now.Add(-d), now); got != want {
 			t.Errorf("%s: %q, want %q", d, got, want)
 		}
 	}
-	if got := ago(time.Time{}, now); got != "-" {
+	if got := display.Ago(time.Time{}, now); got != "-" {
 		t.Errorf("no time: %q", got)
 	}
 }
 
 func TestSanitize(t *testing.T) {
-	if got := sanitize("a\x1b[31mb\x07\u202ec\r\nd\te\u009bf"); got != "a[31mbc d ef" {
+	if got := display.Sanitize("a\x1b[31mb\x07\u202ec\r\nd\te\u009bf"); got != "a[31mbc d ef" {
 		t.Errorf("%q", got)
 	}
 }
@@ -246,28 +250,28 @@ func FuzzConfigFile(f *testing.F) {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		got, err := parseFile("f", text)
+		got, err := settings.ParseFile("f", text)
 		if err != nil {
 			return
 		}
 		for key, e := range got {
-			if e.line < 1 {
+			if e.Line < 1 {
 				t.Errorf("key %q has no line", key)
 			}
 		}
 		// A file that parses is either updated correctly or rejected.
 		set := map[string]string{"data_dir": "/x", "log_level": "warn"}
-		updated, err := setKeys(text, set)
+		updated, err := settings.SetKeys(text, set)
 		if err != nil {
 			return
 		}
-		after, err := parseFile("f", updated)
+		after, err := settings.ParseFile("f", updated)
 		if err != nil {
 			t.Fatalf("%q became unreadable as %q: %v", text, updated, err)
 		}
 		for key, e := range got {
-			if want, changed := set[key]; changed && after[key].value != want || !changed && after[key].value != e.value {
-				t.Errorf("%s: %q after %q", key, after[key].value, e.value)
+			if want, changed := set[key]; changed && after[key].Value != want || !changed && after[key].Value != e.Value {
+				t.Errorf("%s: %q after %q", key, after[key].Value, e.Value)
 			}
 		}
 	})
@@ -277,7 +281,7 @@ func FuzzConfigFile(f *testing.F) {
 func TestContextsAreNeverATemporaryFile(t *testing.T) {
 	a := newBench(t).app(io.Discard)
 	runtest.NoTemporaryFiles(t)
-	if err := a.writeContexts(contexts{}); err != nil {
+	if err := a.WriteContexts(kit.Contexts{}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -287,15 +291,15 @@ func FuzzContexts(f *testing.F) {
 	f.Add([]byte("contexts: 3"))
 	f.Add([]byte("token: SECRET"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		c, err := parseContexts("f", text)
+		c, err := kit.ParseContexts("f", text)
 		if err != nil {
 			return
 		}
 		for _, s := range c.Contexts {
-			_ = c.tokenFor(s.Server)
+			_ = c.TokenFor(s.Server)
 		}
-		c.put(savedContext{Name: "a", Server: "https://a"})
-		if s, ok := c.find("a"); !ok || s.Server != "https://a" {
+		c.Put(kit.SavedContext{Name: "a", Server: "https://a"})
+		if s, ok := c.Find("a"); !ok || s.Server != "https://a" {
 			t.Error("what was put is not found")
 		}
 	})
@@ -306,7 +310,7 @@ func FuzzTopologyFile(f *testing.F) {
 	f.Add([]byte(`{"name":"farm","color":"red"}`))
 	f.Add([]byte("? [a]\n: b"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if got, err := parseTopology("f", text); err == nil && got.Validate() != nil {
+		if got, err := clustercmd.ParseTopology("f", text); err == nil && got.Validate() != nil {
 			t.Error("an invalid topology was accepted")
 		}
 	})
@@ -314,9 +318,9 @@ func FuzzTopologyFile(f *testing.F) {
 
 func TestDiscoveryIsOnUnlessSwitchedOff(t *testing.T) {
 	for value, off := range map[string]bool{"": false, "on": false, "off": true} {
-		got, err := resolve(from(map[string]string{}), from(map[string]string{"PICCOLO_CONFIG": writeFile(t, ""), "PICCOLO_DISCOVERY": value}))
-		if err != nil || got.options().NoDiscovery != off {
-			t.Errorf("%q: %v, %v", value, got.options().NoDiscovery, err)
+		got, err := settings.Resolve(from(map[string]string{}), from(map[string]string{"PICCOLO_CONFIG": writeFile(t, ""), "PICCOLO_DISCOVERY": value}))
+		if err != nil || got.Options().NoDiscovery != off {
+			t.Errorf("%q: %v, %v", value, got.Options().NoDiscovery, err)
 		}
 	}
 }

@@ -5,45 +5,7 @@ import (
 	"strings"
 
 	ucli "github.com/urfave/cli/v2"
-
-	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/client"
 )
-
-// shortCommands returns the top-level shortcuts for `piccolo app` subcommands, as in Docker Compose.
-func (a *app) shortCommands() []command {
-	list := a.appChangeCommands()
-	for i := range list {
-		c := &list[i]
-		c.path, c.category = strings.TrimPrefix(c.path, "app "), "Shortcuts for `piccolo app …`"
-		for n, example := range c.examples {
-			c.examples[n] = strings.Replace(example, "piccolo app ", "piccolo ", 1)
-		}
-		if remove := c.run; c.path == "rm" {
-			c.alias, c.project = "down", true
-			c.help += " `piccolo down` also waits until the containers are gone, and may omit APP on a terminal."
-			c.flags = append(c.flags, orphansFlag(), &ucli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Hidden: true})
-			c.run = func(c *ucli.Context, conn *client.HTTP, args []string) error {
-				if c.Bool("volumes") {
-					return api.Invalidf("piccolo does not delete volumes").
-						WithHint("omit --volumes; to delete a volume, find it with `piccolo volume ls` and run `piccolo volume rm`")
-				}
-				args, err := a.downProject(c, args)
-				if err != nil {
-					return err
-				}
-				if err := remove(c, conn, args); err != nil || c.Lineage()[1].Args().First() != "down" {
-					return err
-				}
-				return a.awaitRemoval(c.Context, conn, args[0])
-			}
-		}
-	}
-	return list
-}
-
-// orphansFlag exists for compatibility with Docker Compose and has no effect: orphaned services are always removed.
-func orphansFlag() ucli.Flag { return &ucli.BoolFlag{Name: "remove-orphans", Hidden: true} }
 
 // equivalents maps Docker, Swarm, Kubernetes and k3s commands to hints that name the Piccolo equivalent.
 func equivalents() map[string]string {

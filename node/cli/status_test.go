@@ -17,8 +17,8 @@ func TestStatusPage(t *testing.T) {
 	page := func(remote bool, st api.Status) string {
 		var out strings.Builder
 		a := newApp(Streams{Out: &out}, Environment{})
-		a.remote, st.Self.Now = remote, now
-		a.statusPage(&out, st)
+		a.Remote, st.Self.Now = remote, now
+		a.cluster.StatusPage(&out, st)
 		return out.String()
 	}
 	for want, st := range map[string]api.Status{

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/cli/internal/display"
 )
 
 // top redraws its table in place, cut to the terminal's width, until Ctrl-C.
@@ -34,7 +36,7 @@ func TestTopInATerminal(t *testing.T) {
 			t.Fatalf("no second picture: %v, only %q", err, shown.String())
 		}
 	}
-	if !strings.Contains(shown.String(), over(2)) {
+	if !strings.Contains(shown.String(), display.Overwrite(2)) {
 		t.Errorf("the second picture is not over the first: %q", shown.String())
 	}
 	first, _, _ := strings.Cut(shown.String(), "\x1b[")

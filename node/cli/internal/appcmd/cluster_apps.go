@@ -1,0 +1,68 @@
+package appcmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/cli/internal/kit"
+	"piccolo.io/piccolo/node/feature/clusters"
+	"piccolo.io/piccolo/node/workload"
+)
+
+// deployToChildren deploys an app to the child clusters.
+func (a *Commands) deployToChildren(c *ucli.Context, conn *client.HTTP, files []string) error {
+	for _, other := range []string{"dry-run", "build", "push", "force-recreate", "wait"} {
+		if c.IsSet(other) {
+			return api.Invalidf("flags --clusters and --%s cannot be combined", other).WithHint("run `piccolo --cluster NAME deploy --%s` for a single cluster", other)
+		}
+	}
+	selector := map[string]string{}
+	if text := c.String("clusters"); text != workload.AllClusters {
+		var err error
+		if selector, _, err = kit.ParseLabels(strings.Split(text, ","), false); err != nil {
+			return api.Invalidf("flag --clusters: %w", err).WithHint("use KEY=VALUE, name=NAME or all")
+		}
+	}
+	read, err := a.readCompose(c, conn, files)
+	if err != nil {
+		return err
+	}
+	if read.Selected != nil {
+		return api.Invalidf("flag --clusters deploys a whole app").WithHint("omit the services")
+	}
+	if len(read.Builds) > 0 {
+		return api.Invalidf("service %s is built from a directory that exists only on this machine", read.Builds[0].Service).WithHint("use an image that the child clusters can pull")
+	}
+	app := workload.ClusterApp{App: read.App, Selector: selector}
+	for _, f := range read.Files {
+		if !f.Own {
+			return api.Invalidf("%s %s has an explicit name in the Compose file and could overwrite an existing one in the child clusters", f.Kind, f.Name).WithHint("remove its `name:`, or create it in each cluster with `piccolo --cluster NAME %s create`", f.Kind)
+		}
+		app.Files = append(app.Files, workload.ClusterFile{Kind: f.Kind, Name: f.Name, Content: f.Content})
+	}
+	before, err := conn.ClusterApps(c.Context)
+	if err != nil {
+		return err
+	}
+	st, err := conn.PutClusterApp(c.Context, app)
+	if err != nil {
+		return err
+	}
+	for _, old := range before {
+		for _, was := range old.Clusters {
+			if old.Name == st.Name && !slices.ContainsFunc(st.Clusters, func(c workload.ClusterAppState) bool { return c.Cluster == was.Cluster }) {
+				a.remarks.warn("cluster " + was.Cluster + " no longer matches and will remove the app; its volumes are kept")
+			}
+		}
+	}
+	return a.Print(st, func(w io.Writer) {
+		a.WriteOutput(w, clusters.AppTable(st))
+		fmt.Fprintln(w, "\nRun `piccolo cluster app ls` to see the progress.")
+	})
+}

@@ -1,0 +1,151 @@
+package appcmd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/cli/internal/kit"
+	"piccolo.io/piccolo/node/workload"
+)
+
+var (
+	// errDetached means that the user pressed Ctrl-C while the operation continues in the cluster.
+	errDetached = errors.New("detached")
+	errSettled  = errors.New("settled")
+)
+
+// following tracks the state of an app during a rollout.
+type following struct {
+	// expiry ends the wait when time alone changes a verdict that the master is too old to publish.
+	expiry *time.Timer
+
+	app  *Commands
+	conn *client.HTTP
+	// want starts as deployed, and moves on to a revision of the parent cluster that was waiting for it.
+	deployed, want api.Deployment
+	status         workload.AppStatus
+	known          bool
+	synced         bool
+	instances      map[string]workload.InstanceStatus
+	progress       *rolloutProgress
+}
+
+// FollowApp shows the progress of an app until it settles: as a live table on a terminal, otherwise as one line per
+// change.
+func (a *Commands) FollowApp(ctx context.Context, conn *client.HTTP, d api.Deployment) (workload.AppStatus, error) {
+	f := &following{app: a, conn: conn, deployed: d, want: d, instances: map[string]workload.InstanceStatus{}, progress: a.NewRolloutProgress()}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	f.expiry = time.AfterFunc(math.MaxInt64, func() { cancel(errSettled) })
+	defer f.expiry.Stop()
+	stop := f.progress.watchPulls(ctx, conn, d.App)
+	err := conn.Watch(ctx, []string{feed.KindApp, feed.KindInstance}, "", func(ch feed.Change) error { return f.change(ctx, ch) })
+	stop()
+	switch {
+	case errors.Is(err, errSettled), context.Cause(ctx) == errSettled:
+		return f.status, nil
+	case ctx.Err() != nil:
+		return f.status, errDetached
+	case err == nil:
+		err = errors.New("the master closed the stream: run `piccolo app show " + d.App + "` to see the progress")
+	}
+	return f.status, err
+}
+
+func (f *following) change(ctx context.Context, ch feed.Change) error {
+	switch {
+	case ch.Type == feed.TypeReset:
+		f.known, f.synced, f.instances = false, false, map[string]workload.InstanceStatus{}
+	case ch.Type == feed.TypeSynced:
+		f.synced = true
+		if f.known {
+			break
+		}
+		// A master that has just started may not list any apps yet.
+		_, err := kit.RetryUnavailable(ctx, func() (client.Answer[api.AppDetail], error) { return f.conn.App(ctx, f.want.App) })
+		if kit.NotFound(err) {
+			return f.removed()
+		} else if err != nil {
+			return err
+		}
+	case ch.Kind == feed.KindApp && ch.Key == f.want.App:
+		if ch.Type == feed.TypeDelete {
+			return f.removed()
+		}
+		f.known, f.status = true, workload.AppStatus{}
+		if err := json.Unmarshal(ch.Object, &f.status); err != nil {
+			return fmt.Errorf("cannot decode app: %w", err)
+		}
+	case ch.Kind == feed.KindInstance && ch.Type == feed.TypeDelete:
+		delete(f.instances, ch.Key)
+	case ch.Kind == feed.KindInstance:
+		var i workload.InstanceStatus
+		if err := json.Unmarshal(ch.Object, &i); err != nil {
+			return fmt.Errorf("cannot decode instance: %w", err)
+		}
+		if i.App == f.want.App {
+			f.instances[ch.Key] = i
+			if err := f.app.CheckLocalOnly(ctx, f.deployed, i); err != nil {
+				return err
+			}
+		}
+	}
+	if !f.synced || !f.known {
+		return nil
+	}
+	if f.status.Generation < f.want.Generation { // the status predates our change
+		return nil
+	}
+	instances := slices.Collect(maps.Values(f.instances))
+	f.progress.Update(f.status, instances)
+	f.expiry.Stop()
+	switch v, again := Verdict(f.status, instances); {
+	case f.status.Revision > f.want.Revision && strings.HasSuffix(f.status.By, auth.Parent("").String()): // the parent cluster's revision was waiting for this change
+		f.want.Revision = f.status.Revision
+	case f.status.Revision != f.want.Revision:
+		return &api.Error{Kind: api.KindConflict, Message: fmt.Sprintf("revision %d of app %s was deployed in the meantime", f.status.Revision, f.want.App)}
+	case v != workload.VerdictPending:
+		return errSettled
+	case again > 0:
+		f.expiry.Reset(again)
+	}
+	return nil
+}
+
+// Verdict returns the master's verdict. For an older master, it returns what a current one would decide.
+func Verdict(st workload.AppStatus, instances []workload.InstanceStatus) (workload.Verdict, time.Duration) {
+	if st.Verdict != "" {
+		return st.Verdict, 0
+	}
+	return st.Judge(instances, time.Now())
+}
+
+func (f *following) removed() error {
+	return &api.Error{Kind: api.KindNotFound, Message: fmt.Sprintf("app %s was removed in the meantime", f.want.App)}
+}
+
+// slotText returns the slot to display. It hides slots that are node IDs, because the node name is already shown.
+func slotText(i workload.InstanceStatus) string {
+	if i.Slot == i.Node {
+		return "-"
+	}
+	return i.Slot
+}
+
+func clipText(s string, most int) string {
+	if r := []rune(s); len(r) > most {
+		return string(r[:most-1]) + "…"
+	}
+	return s
+}

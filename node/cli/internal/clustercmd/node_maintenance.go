@@ -1,0 +1,228 @@
+package clustercmd
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/cli/internal/display"
+	"piccolo.io/piccolo/node/cli/internal/kit"
+	"piccolo.io/piccolo/node/feature/forecast"
+	"piccolo.io/piccolo/node/feature/volume"
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
+	"piccolo.io/piccolo/topology"
+)
+
+func (a *Commands) maintain(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	found, err := conn.Node(c.Context, arg[0])
+	if err != nil {
+		return err
+	}
+	n, interactive := found.Value, display.IsTerminal(a.Streams.In)
+	wait := c.Bool("wait") || interactive && !c.IsSet("wait")
+	answer, err := conn.Drain(c.Context, n.ID)
+	switch {
+	case err == nil:
+	case c.Bool("dry-run") || c.Bool("wait"):
+		return err
+	case kit.Classify(err).Kind == api.KindNotFound: // older masters do not have this route
+		wait = false
+		a.Notef("Warning: this master is too old to list the instances that will move or stop.")
+	case interactive: // only the confirmation prompt needs the list
+		return err
+	}
+	steps := answer.Value
+	if c.Bool("dry-run") {
+		err := a.PrintTable(steps, a.drainTable(steps), "Nothing would move or stop on "+display.Sanitize(n.Name)+".")
+		if effect := forecast.AfterDrain(c.Context, conn, n.ID); effect != "" {
+			a.Notef("%s", display.Sanitize(effect))
+		}
+		return err
+	}
+	if len(steps) > 0 {
+		a.drainTable(steps).Write(a.Streams.Err)
+	}
+	if steps, err = a.offerMoves(c, conn, n, steps); err != nil {
+		return err
+	}
+	if n.Status != topology.StatusMaintenance || !c.Bool("wait") {
+		if stops := servicesThat(steps, placement.DrainStops); stops != "" && interactive {
+			if err := a.Confirm(c, fmt.Sprintf("This stops %s on %s until you resume the node. Continue?", stops, display.Sanitize(n.Name))); err != nil {
+				return err
+			}
+		}
+		if n, err = conn.PatchNode(c.Context, n.ID, api.NodePatch{Status: new(topology.StatusMaintenance)}); err != nil {
+			return err
+		}
+	}
+	if err := a.nodeDone(n, nil, "is in maintenance"); err != nil || !wait {
+		return err
+	}
+	return a.followDrain(c.Context, conn, n, steps)
+}
+
+// offerMoves offers to move the volumes of the instances that would stop, and returns the steps that remain.
+func (a *Commands) offerMoves(c *ucli.Context, conn *client.HTTP, n topology.Node, steps []placement.DrainStep) ([]placement.DrainStep, error) {
+	if servicesThat(steps, placement.DrainStops) == "" {
+		return steps, nil
+	}
+	requested := c.Bool("move-volumes")
+	copies, err := volume.List.Call(c.Context, conn, volume.VolumeQuery{})
+	if err != nil && requested { // older masters cannot move volumes
+		return nil, err
+	}
+	var moved []string
+	for _, v := range copies {
+		stops := func(s placement.DrainStep) bool {
+			return s.Action == placement.DrainStops && slices.Contains(v.UsedBy, s.Instance)
+		}
+		if v.Node != n.ID || v.Target != "" || !slices.ContainsFunc(steps, stops) || slices.Contains(moved, v.Ref()) {
+			continue
+		}
+		ref := display.Sanitize(v.Ref())
+		switch {
+		case requested:
+		case !display.IsTerminal(a.Streams.In) || c.Bool("yes"):
+			a.Notef("Run `piccolo volume move %s` to move the volume and its services to another node.", ref)
+			continue
+		case !a.Agrees(c.Context, "Move volume "+ref+" to another node? Its services stop while it is copied."):
+			continue
+		}
+		shown := &kit.StepPrinter{Session: a.Session}
+		m, err := volume.Move.Call(op.WithProgress(c.Context, shown.Show), conn, volume.MoveRequest{Volume: v.Ref()})
+		shown.Show(op.Progress{})
+		if err != nil {
+			if !slices.Contains([]api.Kind{api.KindConflict, api.KindInvalid, api.KindNotFound, api.KindDenied}, kit.Classify(err).Kind) {
+				return nil, err
+			}
+			a.Notef("Volume %s stays on %s: %s", ref, display.Sanitize(n.Name), display.Sanitize(err.Error()))
+			continue
+		}
+		a.Notef("%s", display.Sanitize(m.String()))
+		moved = append(moved, m.Volumes...)
+	}
+	return slices.DeleteFunc(steps, func(s placement.DrainStep) bool {
+		return slices.ContainsFunc(copies, func(v volume.VolumeCopy) bool {
+			return slices.Contains(moved, v.Ref()) && slices.Contains(v.UsedBy, s.Instance)
+		})
+	}), nil
+}
+
+func (a *Commands) drainTable(steps []placement.DrainStep) *kit.Grid {
+	g := &kit.Grid{Session: a.Session, Head: []string{"CHANGE", "INSTANCE", "TO", "REASON"}}
+	for _, s := range steps {
+		g.Add(string(s.Action), s.Instance, s.ToName, s.Why)
+	}
+	return g
+}
+
+// servicesThat lists the services with an instance that the action applies to.
+func servicesThat(steps []placement.DrainStep, action placement.DrainAction) string {
+	var names []string
+	for _, s := range steps {
+		if name := s.App + "/" + s.Service; s.Action == action && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return display.Sanitize(strings.Join(names, ", "))
+}
+
+// followDrain prints the master's status of a drain after each change, until the drain is done or stuck.
+func (a *Commands) followDrain(ctx context.Context, conn *client.HTTP, n topology.Node, steps []placement.DrainStep) error {
+	name := display.Sanitize(n.Name)
+	again := "run `piccolo node maintenance " + name + " --wait` to keep watching"
+	watching, cancel := context.WithCancelCause(ctx)
+	changed := make(chan struct{}, 1)
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	defer cancel(nil)
+	watch.Go(func() {
+		closed := api.Unavailablef("the master closed the stream before %s was drained", name).WithHint("%s", again)
+		cancel(cmp.Or[error](watchDrain(watching, conn, n, changed), closed))
+	})
+	q, names, printed := api.DrainQuery{Node: n.ID}, map[string]string{}, map[string]string{}
+	done := map[string]bool{} // a slot reappears while its stopped container is removed
+	for _, s := range steps {
+		slot := workload.SlotName(s.App, s.Service, s.Slot)
+		q.Follow, names[slot], printed[slot] = append(q.Follow, slot), s.Instance, s.Why
+	}
+	for watching.Err() == nil {
+		select {
+		case <-changed:
+		case <-watching.Done():
+		}
+		st, err := kit.RetryUnavailable(watching, func() (placement.DrainStatus, error) { return drainStatus(watching, conn, q) })
+		if err != nil {
+			cancel(err)
+			break
+		}
+		q.Follow = nil
+		for _, p := range st.Instances {
+			if p.Message != "" && p.Message != printed[p.Slot] && !done[p.Slot] {
+				printed[p.Slot] = p.Message
+				a.Notef("%s", display.Sanitize(cmp.Or(names[p.Slot], p.Slot)+"  "+p.Message))
+			}
+			if done[p.Slot] = done[p.Slot] || p.State == placement.DrainDone; !done[p.Slot] {
+				q.Follow = append(q.Follow, p.Slot)
+			}
+		}
+		switch st.State {
+		case placement.DrainStuck:
+			return api.Unavailablef("%s is not drained: %s", name, display.Sanitize(st.Reason)).WithHint("%s", display.Sanitize(st.Hint))
+		case placement.DrainDone:
+			a.Notef("Node %s is drained. Run `piccolo node resume %s` to return it to service.", name, name)
+			return nil
+		}
+	}
+	if ctx.Err() != nil {
+		a.Notef("The drain continues: %s.", again)
+		return kit.ExitCode(kit.ExitInterrupted)
+	}
+	return context.Cause(watching)
+}
+
+// watchDrain signals each change that can affect the drain of n. It returns an error if n leaves maintenance.
+func watchDrain(ctx context.Context, conn *client.HTTP, n topology.Node, changed chan struct{}) error {
+	synced := false
+	return conn.Watch(ctx, []string{feed.KindNode, feed.KindInstance}, "", func(ch feed.Change) error {
+		synced = ch.Type == feed.TypeSynced || synced && ch.Type != feed.TypeReset
+		if ch.Kind == feed.KindNode && ch.Key == n.ID {
+			var now topology.Node
+			if ch.Type == feed.TypeDelete || json.Unmarshal(ch.Object, &now) == nil && now.Status != topology.StatusMaintenance && synced {
+				return api.Conflictf("node %s is no longer in maintenance", display.Sanitize(n.Name))
+			}
+		}
+		if synced {
+			wake.Up(changed)
+		}
+		return nil
+	})
+}
+
+// drainStatus returns the master's status of a drain. For an older master, it returns what a current one would decide.
+func drainStatus(ctx context.Context, conn *client.HTTP, q api.DrainQuery) (placement.DrainStatus, error) {
+	st, err := api.GetDrainStatus.Call(ctx, conn, q)
+	if !kit.NotFound(err) {
+		return st, err
+	}
+	steps, err := conn.Drain(ctx, q.Node)
+	if err != nil && kit.Classify(err).Kind == api.KindConflict { // it is catching up with a deploy
+		return st, api.Unavailablef("%v", err)
+	} else if err != nil {
+		return st, err
+	}
+	instances, err := conn.Instances(ctx, "")
+	return placement.JudgeDrain(q.Node, steps.Value, instances.Value, q.Follow), err
+}

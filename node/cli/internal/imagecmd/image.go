@@ -1,0 +1,568 @@
+package imagecmd
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/cli/internal/display"
+	"piccolo.io/piccolo/node/cli/internal/kit"
+	"piccolo.io/piccolo/node/feature/images/archive"
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+func (a *Commands) ImageCommands() []kit.Command {
+	return []kit.Command{{
+		Path: "image", Usage: "manage images stored in the cluster, without a registry",
+		Help: "Masters store pushed images, and nodes fetch them on demand. All other images are pulled from their registry. " +
+			"Store registry credentials as a secret: printf USER:PASSWORD | piccolo secret create " + workload.RegistrySecret("ghcr.io"),
+		Examples: []string{"piccolo image push app:1", "docker save app:1 | piccolo image push -", "piccolo image ls",
+			"piccolo image prune"},
+	}, {
+		Path: "image push", Args: "IMAGE…", Usage: "push images to the cluster",
+		Help: "IMAGE is a local Podman or Docker image, an archive from `podman save`, `docker save` or a builder (docker-archive " +
+			"or oci-archive), or - for standard input. Only missing layers are uploaded, and an interrupted push resumes. If " +
+			"the nodes have different architectures, build a multi-platform oci-archive: docker buildx build --platform " +
+			"linux/arm64,linux/amd64 -o type=oci,dest=app.tar .",
+		Examples: []string{"piccolo image push app:1", "piccolo image push --from docker app:1 db:1",
+			"piccolo image push app.tar --name app:1", "docker save app:1 | ssh board piccolo image push -"},
+		Flags: []ucli.Flag{
+			&ucli.StringFlag{Name: "from", Usage: "`SOURCE` of the images: podman, docker or archive (default: tries archive, podman, then docker)"},
+			&ucli.StringFlag{Name: "platform", Usage: "push only the `OS/ARCH` variant of a multi-platform image"},
+			&ucli.StringFlag{Name: "name", Usage: "`NAME` of the image in the cluster (default: its current name)"},
+			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until a second master has the image"},
+		},
+		Run: a.pushImages,
+	}, {
+		Path: "image ls", Usage: "list the images in the cluster",
+		Help: "Older versions of a tag are listed as long as a retained app revision uses them. If SIZE shows a registry, the " +
+			"image is not stored in the cluster: nodes pull it from there, at the digest that the tag had when the app was deployed.",
+		Examples: []string{"piccolo image ls", "piccolo image ls -o json"},
+		Run: kit.ShowTable(a.Session, allImages, "No images found. Run `piccolo image push IMAGE` to push one.",
+			[]string{"IMAGE", "DIGEST", "PLATFORMS", "SIZE", "PUSHED", "USED BY"}, imageRow),
+	}, {
+		Path: "image rm", Args: "IMAGE…", Usage: "remove images that no retained app revision uses",
+		Help:     "IMAGE is a name, or a digest as shown by `piccolo image ls`.",
+		Examples: []string{"piccolo image rm app:1", "piccolo image rm 3f9c2a71d04e"},
+		Run:      a.removeImages,
+	}, {
+		Path: "image prune", Usage: "remove all images that no retained app revision uses",
+		Help: "Unused images are otherwise removed after a week. The newest ten revisions of each app are retained. Nodes delete " +
+			"their local copies within a day.",
+		Run: kit.ShowPage(a.Session, kit.Live((*client.HTTP).PruneImages), func(w io.Writer, list []api.ImageStatus) {
+			for _, i := range list {
+				fmt.Fprintf(w, "%s (%s, %s)\n", display.Sanitize(i.Ref), shortDigest(i.Digest), imagePlace(i))
+			}
+			if len(list) == 0 {
+				fmt.Fprintln(w, "No unused images found.")
+			}
+		}),
+	}}
+}
+
+func allImages(c *ucli.Context, conn *client.HTTP, _ []string) ([]api.ImageStatus, error) {
+	return conn.Images(c.Context, "")
+}
+
+func imageRow(i api.ImageStatus) []any {
+	if !i.Newest {
+		i.Ref += " (older)"
+	}
+	return []any{i.Ref, shortDigest(i.Digest), i.Platforms, imagePlace(i), i.PushedAt, i.UsedBy}
+}
+
+func (a *Commands) pushImages(c *ucli.Context, conn *client.HTTP, args []string) error {
+	if c.String("name") != "" && len(args) > 1 {
+		return api.Invalidf("--name requires a single image, but %d were given", len(args))
+	}
+	p := &Pusher{Session: a.Session, Conn: conn, From: c.String("from"), platform: c.String("platform"), name: c.String("name"), Detach: c.Bool("detach"), Pause: SendPause}
+	out := []api.ImageStatus{}
+	for _, arg := range args {
+		list, err := p.Push(c.Context, arg)
+		if err != nil {
+			return err
+		}
+		out = append(out, list...)
+	}
+	return a.Print(out, func(w io.Writer) { p.page(w, out) })
+}
+
+func (a *Commands) removeImages(c *ucli.Context, conn *client.HTTP, args []string) error {
+	list, err := conn.Images(c.Context, "")
+	if err != nil {
+		return err
+	}
+	for _, arg := range args {
+		i, err := chooseImage(list, arg)
+		if err == nil {
+			err = conn.RemoveImage(c.Context, i.ID)
+		}
+		if err != nil {
+			return err
+		}
+		a.Notef("Image %s (%s) removed.", display.Sanitize(i.Ref), shortDigest(i.Digest))
+	}
+	return a.Print(op.Outcome{Done: "removed"}, func(io.Writer) {})
+}
+
+// imagePlace returns the size of an image stored in the cluster, or the registry of any other image.
+func imagePlace(i api.ImageStatus) string {
+	if i.Registry != "" {
+		return "at " + display.Sanitize(i.Registry)
+	}
+	if i.Missing {
+		return "missing: push it again"
+	}
+	return display.Size(i.Size)
+}
+
+func shortDigest(d string) string {
+	if workload.ValidDigest(d) {
+		return d[len("sha256:"):][:12]
+	}
+	return d
+}
+
+// chooseImage returns the only image that matches arg by name or digest.
+func chooseImage(list []api.ImageStatus, arg string) (api.ImageStatus, error) {
+	ref, err := workload.ParseImageRef(arg)
+	var found []api.ImageStatus
+	for _, i := range list {
+		byName := err == nil && i.Ref == ref.Tagged() && i.Newest && ref.Digest == ""
+		byDigest := len(arg) >= 6 && strings.HasPrefix(i.Digest, "sha256:"+strings.TrimPrefix(arg, "sha256:"))
+		if byName || byDigest || err == nil && ref.Digest != "" && i.Digest == ref.Digest {
+			found = append(found, i)
+		}
+	}
+	switch len(found) {
+	case 0:
+		return api.ImageStatus{}, api.NotFoundf("image %q not found in the cluster", arg).WithHint("run `piccolo image ls` to list the images")
+	case 1:
+		return found[0], nil
+	}
+	return api.ImageStatus{}, api.Invalidf("%q matches more than one image", arg).WithHint("use a longer prefix of the digest shown by `piccolo image ls`")
+}
+
+const (
+	// replicationTimeout is how long a push waits for a second master to replicate the image.
+	replicationTimeout = 2 * time.Minute
+	// SendTries limits consecutive upload attempts without progress. SendPause is the initial backoff.
+	SendTries = 6
+	SendPause = 200 * time.Millisecond
+	// VerifyTimeout is how long a master may take to verify a fully uploaded blob. Rereading a large blob from an SD
+	// card can be slow.
+	VerifyTimeout = 5 * time.Minute
+)
+
+type Pusher struct {
+	Session              *kit.Session
+	Conn                 *client.HTTP
+	From, platform, name string
+	Detach               bool
+	// uploaded is set once a blob was sent. A restored cluster lists images whose blobs it lacks.
+	uploaded bool
+	// Pause is SendPause, or shorter in tests.
+	Pause time.Duration
+}
+
+// Push uploads one image, or all images in an archive.
+func (p *Pusher) Push(ctx context.Context, arg string) ([]api.ImageStatus, error) {
+	dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "piccolo-push-*") // /tmp may be a tmpfs
+	if err != nil {
+		return nil, fmt.Errorf("cannot push %s: %w", arg, err)
+	}
+	defer func() { _ = os.RemoveAll(dir) }() // best effort
+	file, own, err := p.archive(ctx, arg, dir)
+	if err != nil {
+		return nil, err
+	}
+	p.Session.Step("reading " + arg)
+	list, err := archive.Unpack(ctx, file, dir, p.platform)
+	if err != nil {
+		return nil, api.Invalidf("cannot push %s: %w", arg, err)
+	}
+	if p.name != "" && len(list) > 1 {
+		return nil, api.Invalidf("cannot push %s: --name requires a single image, but the archive contains %d", arg, len(list))
+	}
+	var out []api.ImageStatus
+	for _, i := range list {
+		names, err := p.names(i, own)
+		if err != nil {
+			return nil, api.Invalidf("cannot push %s: %w", arg, err)
+		}
+		for _, n := range names {
+			status, err := p.Send(ctx, n, i)
+			if err != nil {
+				return nil, err
+			}
+			out = append(out, status)
+		}
+	}
+	return out, nil
+}
+
+// names returns the names that an image gets in the cluster.
+func (p *Pusher) names(i archive.Image, own string) ([]string, error) {
+	names := i.Names
+	switch {
+	case p.name != "":
+		names = []string{p.name}
+	case own != "":
+		names = []string{own}
+	case len(names) == 0:
+		return nil, errors.New("the image in the archive has no name: set one with --name")
+	}
+	var out []string
+	for _, n := range names {
+		r, err := workload.ParseImageRef(n)
+		if err != nil {
+			return nil, err
+		}
+		if r.Tag == "" {
+			return nil, fmt.Errorf("%s has no tag: set one with --name", n)
+		}
+		if !slices.Contains(out, r.Tagged()) {
+			out = append(out, r.Tagged())
+		}
+	}
+	return out, nil
+}
+
+// archive returns the path of an archive that contains the image. name is set if a local engine exported it.
+func (p *Pusher) archive(ctx context.Context, arg, dir string) (file, name string, err error) {
+	engines := Engines(p.Session)
+	switch info, err := os.Stat(arg); {
+	case p.From == "archive", p.From == "" && (arg == "-" || strings.IndexAny(arg, "/.") == 0 || err == nil && info.Mode().IsRegular()):
+		return p.file(ctx, arg, dir)
+	case p.From != "":
+		engines = slices.DeleteFunc(engines, func(e Engine) bool { return e.Name() != p.From })
+		if len(engines) == 0 {
+			return "", "", api.Invalidf("invalid --from %q: must be podman, docker or archive", p.From)
+		}
+	}
+	var looked []string
+	for _, e := range engines {
+		p.Session.Step("searching " + e.Name() + " for " + arg)
+		if err := e.Has(ctx, arg); err != nil {
+			looked = append(looked, err.Error())
+			continue
+		}
+		if file, err = SaveTo(dir, func(w io.Writer) error { return e.Save(ctx, arg, w) }); err != nil {
+			return "", "", api.Invalidf("cannot push %s: %w", arg, err)
+		}
+		return file, arg, nil
+	}
+	if p.From == "" {
+		looked = append([]string{"no such file"}, looked...)
+	}
+	return "", "", api.NotFoundf("cannot push %s: image not found: %s", arg, strings.Join(looked, "; ")).
+		WithHint("to push an image of another user or machine, run: podman save %s | piccolo image push -", arg)
+}
+
+// file returns the path of the archive arg. For "-", it first saves stdin to a file in dir.
+func (p *Pusher) file(ctx context.Context, arg, dir string) (file, name string, err error) {
+	if arg != "-" {
+		return arg, "", nil
+	}
+	if p.Session.IsTerminal(p.Session.Streams.In) {
+		return "", "", api.Invalidf("refusing to read an archive from a terminal").WithHint("docker save app:1 | piccolo image push -")
+	}
+	file, err = SaveTo(dir, func(w io.Writer) error {
+		copied := make(chan error, 1)
+		go func() { // a blocked read cannot be interrupted
+			_, err := io.Copy(w, p.Session.Streams.In)
+			copied <- err
+		}()
+		select {
+		case err := <-copied:
+			return err
+		case <-ctx.Done():
+			return fmt.Errorf("cannot read standard input: %w", ctx.Err())
+		}
+	})
+	return file, "", err
+}
+
+func SaveTo(dir string, fill func(io.Writer) error) (string, error) {
+	f, err := os.CreateTemp(dir, "archive-*")
+	if err != nil {
+		return "", err
+	}
+	return f.Name(), errors.Join(fill(f), f.Close())
+}
+
+// Send uploads an image and registers it under name.
+func (p *Pusher) Send(ctx context.Context, name string, i archive.Image) (status api.ImageStatus, err error) {
+	sent, all := int64(0), i.Size()
+	for try := 1; ; try++ {
+		n, err := p.SendBlobs(ctx, i)
+		if sent += n; err == nil {
+			status, err = p.Conn.PutImage(ctx, name, i.Digest)
+		}
+		if err == nil {
+			break
+		}
+		// Retry on conflict: after a failover, the new master may lack the blobs uploaded so far.
+		if try == SendTries || kit.Classify(err).Kind != api.KindConflict {
+			return status, fmt.Errorf("cannot push %s: %w", name, err)
+		}
+	}
+	p.Session.Step(fmt.Sprintf("%s: uploaded %s of %s; the rest was already in the cluster", name, display.Size(sent), display.Size(all)))
+	p.uploaded = p.uploaded || sent > 0
+	if !p.Detach {
+		p.AwaitCopy(ctx, &status)
+	}
+	return status, nil
+}
+
+// SendBlobs uploads the missing blobs of an image and returns the number of bytes sent.
+func (p *Pusher) SendBlobs(ctx context.Context, i archive.Image) (sent int64, err error) {
+	bar := &kit.Progress{Session: p.Session, Writer: io.Discard}
+	defer bar.End()
+	for _, b := range i.Blobs {
+		n, err := p.SendBlob(ctx, b, bar)
+		if sent += n; err != nil {
+			return sent, err
+		}
+	}
+	return sent, nil
+}
+
+// SendBlob uploads the missing part of a blob, resuming after connection errors. It returns the number of bytes sent.
+func (p *Pusher) SendBlob(ctx context.Context, b archive.Blob, bar *kit.Progress) (sent int64, err error) {
+	f, err := os.Open(b.Path)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = f.Close() }() // read-only
+	wait := &backoff.ExponentialBackOff{InitialInterval: p.Pause, Multiplier: 2, RandomizationFactor: 0.2, MaxInterval: 25 * p.Pause}
+	last, idle := int64(-1), 0
+	var moved time.Time // time of the last progress
+	for {
+		u, err := p.Conn.BlobUpload(ctx, b.Digest)
+		if err == nil && u.Complete {
+			return sent, nil
+		}
+		if err == nil {
+			if u.Offset > last {
+				last, idle, moved = u.Offset, 0, p.Session.Now()
+			}
+			if u.Offset == b.Size && p.Session.Now().Sub(moved) < VerifyTimeout {
+				idle = 0
+			}
+			part := io.NewSectionReader(f, u.Offset, b.Size-u.Offset)
+			if u, err = p.Conn.WriteBlob(ctx, b.Digest, u.Offset, b.Size, io.TeeReader(part, bar)); err == nil && u.Complete {
+				return sent + b.Size - max(last, 0), nil
+			}
+		}
+		if idle++; err != nil && (ctx.Err() != nil || idle >= SendTries || !retryable(err)) {
+			return sent, err
+		}
+		if !wake.Sleep(ctx, wait.NextBackOff()) {
+			return sent, ctx.Err()
+		}
+	}
+}
+
+// retryable reports whether a request may be retried after err: the connection broke, or the server is still busy with
+// the previous one.
+func retryable(err error) bool {
+	kind := kit.Classify(err).Kind
+	return kind == api.KindUnavailable || kind == api.KindConflict || kind == api.KindTooMany
+}
+
+// AwaitCopy waits until two masters have the image, if the cluster has that many that are not lost.
+func (p *Pusher) AwaitCopy(ctx context.Context, status *api.ImageStatus) {
+	st, err := p.Conn.Status(ctx)
+	want := 1
+	if err == nil {
+		nodes, _ := p.Conn.Nodes(ctx) // on error, assume that no master is lost
+		want = min(2, len(slices.DeleteFunc(st.Value.Cluster.MasterNodes, func(name string) bool {
+			return slices.ContainsFunc(nodes.Value, func(n topology.Node) bool { return n.Name == name && n.Lost() })
+		})))
+	}
+	if len(status.HeldBy) >= want {
+		return
+	}
+	p.Session.Step("waiting until a second master has the image")
+	ctx, cancel := context.WithTimeout(ctx, replicationTimeout)
+	defer cancel()
+	wait := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 1.5, MaxInterval: 2 * time.Second}
+	for len(status.HeldBy) < want {
+		if !wake.Sleep(ctx, wait.NextBackOff()) {
+			p.Session.Notef("Warning: only %s has %s so far. The other masters are still fetching it; until they finish, losing that master loses the image.", strings.Join(status.HeldBy, ", "), display.Sanitize(status.Ref))
+			return
+		}
+		if now, err := p.Conn.Image(ctx, status.ID, false); err == nil {
+			status.HeldBy = now.HeldBy
+		}
+	}
+}
+
+func (p *Pusher) page(w io.Writer, list []api.ImageStatus) {
+	for _, i := range list {
+		word := "is in the cluster"
+		if !i.Changed && !p.uploaded {
+			word = "is already in the cluster"
+		}
+		fmt.Fprintf(w, "%s %s: %s, %s, for %s, on %s.\n", display.Sanitize(i.Ref), word, shortDigest(i.Digest), display.Size(i.Size), strings.Join(i.Platforms, ", "), strings.Join(i.HeldBy, ", "))
+		if len(i.Unfit) > 0 {
+			fmt.Fprintf(w, "It cannot run on %s, which %s a different architecture.\n", display.Sanitize(strings.Join(i.Unfit, ", ")), map[bool]string{true: "has", false: "have"}[len(i.Unfit) == 1])
+		}
+	}
+}
+
+const dockerTimeout = 10 * time.Second
+
+// Engine is a local container engine that stores images.
+type Engine interface {
+	Name() string
+	// Has returns nil if the engine has the image, or else an error that explains why not.
+	Has(ctx context.Context, image string) error
+	// Built reports whether the engine has the image and did not pull it from a registry.
+	Built(ctx context.Context, image string) bool
+	// Save exports an image as an archive.
+	Save(ctx context.Context, image string, w io.Writer) error
+}
+
+// Engines returns the local engines in search order.
+func Engines(a *kit.Session) []Engine {
+	list := []Engine{podmanCommand{}}
+	if host, _ := a.Env.Lookup("DOCKER_HOST"); host != "" {
+		return append(list, newDocker(host))
+	}
+	list = append(list, newDocker("unix:///var/run/docker.sock"))
+	if dir, _ := a.Env.Lookup("XDG_RUNTIME_DIR"); dir != "" { // rootless Docker
+		list = append(list, newDocker("unix://"+filepath.Join(dir, "docker.sock")))
+	}
+	return list
+}
+
+// podmanCommand uses the podman CLI, because the user's Podman socket may not be enabled.
+type podmanCommand struct{}
+
+func (podmanCommand) Name() string { return "podman" }
+
+func (p podmanCommand) Has(ctx context.Context, image string) error {
+	err := p.run(ctx, io.Discard, "image", "exists", image)
+	var ended *exec.ExitError
+	switch {
+	case errors.Is(err, exec.ErrNotFound):
+		return errors.New("podman is not installed")
+	case errors.As(err, &ended) && ended.ExitCode() == 1:
+		return errors.New("not in this user's Podman storage")
+	}
+	return err
+}
+
+func (p podmanCommand) Built(ctx context.Context, image string) bool {
+	var tags strings.Builder
+	err := p.run(ctx, &tags, "image", "inspect", "--format", "{{json .RepoTags}}", image)
+	return err == nil && strings.Contains(tags.String(), `"localhost/`) // Podman gives such a name to the images that it builds
+}
+
+func (p podmanCommand) Save(ctx context.Context, image string, w io.Writer) error {
+	return p.run(ctx, w, "save", image)
+}
+
+func (podmanCommand) run(ctx context.Context, w io.Writer, args ...string) error {
+	var stderr bytes.Buffer
+	c := exec.CommandContext(ctx, "podman", args...)
+	c.Stdout, c.Stderr = w, &stderr
+	if err := c.Run(); err != nil {
+		return fmt.Errorf("podman %s: %w: %s", args[0], err, strings.TrimSpace(stderr.String()))
+	}
+	return nil
+}
+
+// docker is a client for the Docker Engine API on a Unix socket.
+type docker struct {
+	host, path string // path is empty if host is not a Unix socket
+	client     *http.Client
+}
+
+func newDocker(host string) docker {
+	path, _ := strings.CutPrefix(host, "unix://")
+	if path == host {
+		path = ""
+	}
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", path)
+	}
+	return docker{host, path, &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}}
+}
+
+func (docker) Name() string { return "docker" }
+
+func (d docker) Has(ctx context.Context, image string) error {
+	return d.inspect(ctx, image, io.Discard)
+}
+
+func (d docker) Built(ctx context.Context, image string) bool {
+	var answer bytes.Buffer
+	var found struct{ RepoDigests []string }
+	return d.inspect(ctx, image, &answer) == nil && json.Unmarshal(answer.Bytes(), &found) == nil && len(found.RepoDigests) == 0
+}
+
+func (d docker) inspect(ctx context.Context, image string, w io.Writer) error {
+	if d.path == "" {
+		return fmt.Errorf("DOCKER_HOST=%s is not supported: it must be a Unix socket", d.host)
+	}
+	ctx, cancel := context.WithTimeout(ctx, dockerTimeout)
+	defer cancel()
+	return d.get(ctx, image, "json", w)
+}
+
+func (d docker) Save(ctx context.Context, image string, w io.Writer) error {
+	return d.get(ctx, image, "get", w)
+}
+
+// get copies the response of an image endpoint to w.
+func (d docker) get(ctx context.Context, image, what string, w io.Writer) error {
+	u := url.URL{Scheme: "http", Host: "docker", Path: "/images/" + image + "/" + what}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return err
+	}
+	answer, err := d.client.Do(request)
+	if err != nil {
+		if dial, ok := errors.AsType[*net.OpError](err); ok {
+			err = dial.Err // avoid repeating the path
+		}
+		return fmt.Errorf("cannot connect to Docker at %s: %w", d.path, err)
+	}
+	defer func() { _ = answer.Body.Close() }() // read-only
+	switch answer.StatusCode {
+	case http.StatusOK:
+		if _, err := io.Copy(w, answer.Body); err != nil {
+			return fmt.Errorf("cannot read the image from Docker at %s: %w", d.path, err)
+		}
+		return nil
+	case http.StatusNotFound:
+		return fmt.Errorf("not in Docker at %s", d.path)
+	}
+	var problem struct{ Message string }
+	_ = json.NewDecoder(io.LimitReader(answer.Body, 64<<10)).Decode(&problem) // on error, use the HTTP status
+	return fmt.Errorf("error from Docker at %s: %s", d.path, cmp.Or(problem.Message, answer.Status))
+}
