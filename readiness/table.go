@@ -310,7 +310,7 @@ func table() []spec {
 			run:     (*Checker).checkClusterNetwork,
 			limits:  "WireGuard or TUN in the kernel; after joining: no local address or route overlaps the cluster network's range, and no routing rule diverts that range",
 			asks:    "Can the board join [the cluster network](network.md)?",
-			remedy:  "[network.md](network.md#ports-and-firewalls)",
+			remedy:  "[network.md](reference/network.md#ports-and-firewalls)",
 		},
 		{
 			name:    "dependencies",

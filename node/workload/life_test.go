@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestLifePage: docs/dev/instances.md has the table, and docs/apps.md every state.
+// TestLifePage: docs/dev/instances.md has the table, and docs/reference/apps.md every state.
 func TestLifePage(t *testing.T) {
 	read := func(page string) string {
 		b, err := os.ReadFile("../../docs/" + page)
@@ -23,7 +23,7 @@ func TestLifePage(t *testing.T) {
 	if !strings.Contains(read("dev/instances.md"), lifeTable()) {
 		t.Errorf("the table of docs/dev/instances.md is not the code's; put this in:\n%s", lifeTable())
 	}
-	page := read("apps.md")
+	page := read("reference/apps.md")
 	for _, s := range InstanceStates() {
 		if !strings.Contains(page, "| `"+string(s)+"` |") {
 			t.Errorf("state %s has no row", s)

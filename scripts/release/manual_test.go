@@ -25,7 +25,7 @@ func slug(text string) string {
 func TestManualLinks(t *testing.T) {
 	root := filepath.Join("..", "..")
 	var pages []string
-	for _, pattern := range []string{"README.md", "docs/*.md", "docs/dev/*.md", "docs/examples/*.md", "docs/examples/*/*.md", "*/DESIGN.md", "*/*/DESIGN.md", "*/*/*/DESIGN.md"} {
+	for _, pattern := range []string{"README.md", "docs/*.md", "docs/reference/*.md", "docs/dev/*.md", "docs/examples/*.md", "docs/examples/*/*.md", "*/DESIGN.md", "*/*/DESIGN.md", "*/*/*/DESIGN.md"} {
 		found, err := filepath.Glob(filepath.Join(root, pattern))
 		if err != nil {
 			t.Fatal(err)

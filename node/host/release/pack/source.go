@@ -27,7 +27,7 @@ func Source(root string) (Files, error) {
 	for _, pattern := range []string{
 		"LICENSE", "scripts/release/install.sh", "scripts/release/piccolo.yaml",
 		"node/host/unit/piccolo.service", "node/host/unit/podman.service.conf", "readiness/networkmanager.conf",
-		"docs/*.md", "docs/dev/*.md", "docs/examples/*.md", "docs/examples/*/*",
+		"docs/*.md", "docs/reference/*.md", "docs/dev/*.md", "docs/examples/*.md", "docs/examples/*/*",
 	} {
 		names, err := fs.Glob(source, pattern)
 		if err != nil || len(names) == 0 {
