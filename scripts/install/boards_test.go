@@ -3,17 +3,10 @@
 package install
 
 import (
-	"archive/tar"
-	"bytes"
-	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -26,13 +19,11 @@ import (
 	"piccolo.io/piccolo/scripts/lab"
 )
 
-const registryAddress = "10.77.0.1:5000"
-
 // TestBoards runs `make test-boards`: Ctrl-C during the installation and during a fault, refusals, a failure, and a whole run.
 func TestBoards(t *testing.T) {
 	l := newLaptopWith(t, 8192, "trixie", "trixie", "pios")
 	makeBare(l.Board(3))
-	l.servePostgres()
+	l.serveImages()
 	ssh, err := exec.LookPath("ssh")
 	l.check(err)
 	l.write("bin/ssh", fmt.Sprintf("#!/bin/sh\nexec %s -F %s \"$@\"\n", ssh, l.path("ssh_config")))
@@ -167,49 +158,4 @@ func (l *laptop) inventory() (list string) {
 			nft list ruleset | grep -i piccolo; ip -o link | grep -o 'piccolo[^:]*'; findmnt -nlo target | grep piccolo; ps -eo args | grep '[p]iccolo '; true`)
 	}
 	return list
-}
-
-// servePostgres stands in for the default registry, with Debian's PostgreSQL as postgres:17.
-func (l *laptop) servePostgres() {
-	name, imageErr := exec.Command("../lab/images", "real").Output()
-	entrypoint, scriptErr := os.ReadFile("../../testdata/iot/db.sh")
-	archive, openErr := os.Open(strings.TrimSpace(string(name)))
-	l.check(errors.Join(imageErr, scriptErr, openErr))
-	l.t.Cleanup(func() { _ = archive.Close() })
-	first, err := tar.NewReader(archive).Next() // the only layer, named after its digest
-	l.check(err)
-	offset, err := archive.Seek(0, io.SeekCurrent)
-	l.check(err)
-	layer := "sha256:" + strings.TrimSuffix(first.Name, ".tar")
-	command, err := json.Marshal([]string{"sh", "-c", string(entrypoint)})
-	l.check(err)
-	const kind = "application/vnd.oci.image."
-	config := fmt.Appendf(nil, `{"os": "linux", "architecture": %q, "rootfs": {"type": "layers", "diff_ids": [%q]},
-		"config": {"Env": ["PATH=/usr/lib/postgresql/17/bin:/usr/sbin:/usr/bin"], "StopSignal": "SIGINT", "Cmd": %s}}`, runtime.GOARCH, layer, command)
-	digest := func(content []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(content)) }
-	manifest := fmt.Appendf(nil, `{"schemaVersion": 2, "mediaType": "%smanifest.v1+json", "config": {"mediaType": "%[1]sconfig.v1+json", "digest": %q, "size": %d},
-		"layers": [{"mediaType": "%[1]slayer.v1.tar", "digest": %[4]q, "size": %d}]}`, kind, digest(config), len(config), layer, first.Size)
-	listener, err := lab.ListenIn(l.SwitchNamespace(), registryAddress)
-	l.check(err)
-	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch path.Base(r.URL.Path) {
-		case "v2":
-		case "17", digest(manifest):
-			w.Header().Set("Content-Type", kind+"manifest.v1+json")
-			w.Header().Set("Docker-Content-Digest", digest(manifest))
-			http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(manifest))
-		case digest(config):
-			http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(config))
-		case layer:
-			http.ServeContent(w, r, "", time.Time{}, io.NewSectionReader(archive, offset, first.Size))
-		default:
-			http.NotFound(w, r)
-		}
-	})}
-	go func() { _ = server.Serve(listener) }()
-	l.t.Cleanup(func() { _ = server.Close() })
-	for _, b := range l.Boards() {
-		b.Exec("mkdir", "-p", "/etc/containers/registries.conf.d")
-		b.WriteFile("/etc/containers/registries.conf.d/lab.conf", fmt.Sprintf("[[registry]]\nprefix = \"docker.io\"\nlocation = %q\ninsecure = true\n", registryAddress))
-	}
 }

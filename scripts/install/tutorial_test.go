@@ -18,16 +18,6 @@ import (
 	"piccolo.io/piccolo/scripts/lab"
 )
 
-// tutorialShell defines what differs from a user's machine: the release's key and the SSH configuration. It also
-// carries the variable of one command to the next.
-const tutorialShell = `piccolo() {
-	if [ "$1" = install ]; then set -- "$@" --ssh-config ssh_config --key "$KEY"; fi
-	"$PROGRAM" "$@"
-}
-ssh() { command ssh -F ssh_config "$@"; }
-before=$(cat before 2>/dev/null); trap 'echo "$before" >before' EXIT
-`
-
 const phoneAddress = "10.77.0.1:9099"
 
 // TestTutorial follows docs/tutorial.md, except for building the release. The lab has no internet access, so Debian's
@@ -44,7 +34,7 @@ func TestTutorial(t *testing.T) {
 			if events := l.must("events", "--limit", "1000").Out; strings.Contains(events, "Repaired") {
 				t.Error("the boards' own software has changed what Piccolo needs")
 			}
-			l.enter("ssh "+login(l.Board(1))+" sudo piccolo check", []string{"the system bus is listening"})
+			l.tutorialReader().enter("ssh "+login(l.Board(1))+" sudo piccolo check", "the system bus is listening")
 			if base == "pios" {
 				l.checkRaspberryPiOS()
 			}
@@ -77,60 +67,41 @@ func (l *laptop) followTutorial() {
 	command := fmt.Sprintf("command: [sh, -c, %q]", strings.ReplaceAll(string(entrypoint), "$", "$$"))
 	text := strings.NewReplacer("10.0.0.", "10.77.0.", "https://ntfy.sh", "http://"+phoneAddress,
 		"docker.io/library/postgres:17", "localhost/real:1\n    stop_signal: SIGINT\n    "+command).Replace(string(page))
-	notified, output := l.phone(), ""
+	notified := l.phone()
+	r := l.tutorialReader()
 	var writer *lab.Board
-	for _, block := range regexp.MustCompile("(?s)(.*?)```(\\w+)\n(.*?)```").FindAllStringSubmatch(text, -1) {
-		prose, kind, body := block[1], block[2], block[3]
+	for _, b := range parseBlocks(text) {
 		switch {
-		case strings.Contains(prose, "## 2."):
+		case strings.Contains(b.prose, "## 2."):
 			l.must("image", "push", strings.TrimSpace(string(image)))
-		case strings.Contains(prose, "**Pull"):
-			writer = l.Board(int(regexp.MustCompile(`Writer +pi(\d)`).FindStringSubmatch(output)[1][0] - '0'))
+		case strings.Contains(b.prose, "**Pull"):
+			writer = l.Board(int(regexp.MustCompile(`Writer +pi(\d)`).FindStringSubmatch(r.lastOutput)[1][0] - '0'))
 			writer.PowerCut()
-		case strings.Contains(prose, "plug the board in"):
+		case strings.Contains(b.prose, "plug the board in"):
 			l.Eventually(3*time.Minute, "the phone shows the alert", notified)
 			writer.Start()
 		}
-		if kind == "console" {
-			for _, step := range strings.Split("\n"+body, "\n$ ")[1:] {
-				lines := strings.Split(strings.TrimSpace(step), "\n")
-				output = l.enter(lines[0], lines[1:])
-			}
-			continue
+		r.follow(b)
+		if t.Failed() {
+			t.FailNow()
 		}
-		file := regexp.MustCompile("`(\\w+\\.yaml)`:").FindStringSubmatch(prose)[1]
-		if strings.Contains(prose, "Replace the last line") {
-			body = regexp.MustCompile(`.*\n$`).ReplaceAllLiteralString(l.read(file), body)
-		}
-		l.write(file, body)
 	}
 	if writer == nil {
 		t.Error("the tutorial has no power cut")
 	}
 }
 
-// enter runs a shell command and checks its output. A command that only reads is repeated until it shows that output.
-func (l *laptop) enter(command string, want []string) (output string) {
-	run := func() error {
-		o := l.Switch().Do("setsid", "--wait", "env", "-i", "-C", l.home, "PATH="+os.Getenv("PATH"), "HOME="+l.home,
-			"PROGRAM="+os.Getenv(programVariable), "KEY="+l.release.Key.Public, "sh", "-c", tutorialShell+command)
-		output = o.Err + o.Out
-		ok := o.Code == 0
-		for _, part := range want {
-			ok = ok && strings.Contains(output, part)
-		}
-		if !ok {
-			return fmt.Errorf("%s: exit code %d, want %q:\n%s", command, o.Code, want, output)
+// tutorialReader accepts any output that contains the page's lines, because the tutorial runs on several systems.
+func (l *laptop) tutorialReader() *reader {
+	containsLines := func(shown, output string) error {
+		for part := range strings.SplitSeq(shown, "\n") {
+			if !strings.Contains(output, part) {
+				return fmt.Errorf("got %q, want it to contain %q", output, part)
+			}
 		}
 		return nil
 	}
-	if regexp.MustCompile(`^piccolo (status|forecast|logs|alert ls|volume show)|"TABLE`).MatchString(command) {
-		l.Eventually(3*time.Minute, command, run)
-	} else {
-		l.check(run())
-	}
-	l.t.Logf("$ %s\n%s", command, output)
-	return output
+	return &reader{laptop: l, compare: containsLines, settleTime: 3 * time.Minute}
 }
 
 // phone receives notifications. notified returns nil once one was about a lost node.

@@ -1,0 +1,70 @@
+#!/bin/bash
+# The laptop's shell reads this file before each command of a page.
+
+# Each command has its own shell, so files carry the working directory and the variable "before" to the next.
+cd "$(cat ~/.directory 2>/dev/null || echo ~)" || exit
+before=$(cat ~/.before 2>/dev/null)
+trap 'pwd >~/.directory; echo "$before" >~/.before' EXIT
+umask 022
+
+# The release's key and the SSH configuration differ from those on a user's machine.
+piccolo() {
+  case "$1 $2" in
+  "install "* | "node add" | "node replace") set -- "$@" --ssh-config ~/ssh_config --key "$KEY" --release ~/dist ;;
+  esac
+  "$PROGRAM" "$@"
+}
+ssh() { command ssh -F ~/ssh_config "$@"; }
+scp() { command scp -F ~/ssh_config "$@"; }
+
+# The remaining functions are for the guides' hidden commands.
+
+# await PATTERN COMMAND... repeats a command until it succeeds and its output matches.
+await() {
+  local pattern=$1 deadline=$((SECONDS + 150)) output
+  shift
+  until output=$("$@" 2>&1 </dev/null) && [[ $output =~ $pattern ]]; do
+    if ((SECONDS > deadline)); then
+      printf 'got this output of %s, want %s:\n%s\n' "$*" "$pattern" "$output"
+      return 1
+    fi
+    sleep 1
+  done
+}
+
+# create_cluster makes masters of the first three boards. Only a board that joins keeps its preset node key, so the
+# sixth board creates the cluster and then leaves it.
+create_cluster() {
+  local n
+  for n in 1 2 3 4 5 6; do
+    ssh root@10.77.0.1$n 'rm /home/pi/.bashrc' # its greeting would be in the output
+  done
+  for n in 1 2 3; do
+    ssh root@10.77.0.1$n 'podman pull -q docker.io/library/postgres:17 && sync -f /var/lib/containers'
+  done
+  piccolo install founder=pi@10.77.0.16
+  ssh root@10.77.0.16 cat /var/lib/piccolo/admin.token >~/admin.token
+  piccolo node add --role master pi1=pi@10.77.0.11 pi2=pi@10.77.0.12 pi3=pi@10.77.0.13
+  await '("voter".*){3}' piccolo node ls -o json
+  await '' ssh root@10.77.0.16 piccolo leave --yes
+  await '' piccolo login 10.77.0.11 --token-file ~/admin.token
+  await '3: 3 Ready' piccolo status
+  await '("voter".*){3}' piccolo node ls -o json
+  mkdir ~/home
+  cd ~/home || return
+}
+
+# deploy_home deploys the project of docs/apps.md, and gives the database and the broker some data.
+deploy_home() {
+  openssl rand -hex 16 | piccolo secret create db-password
+  piccolo deploy
+  piccolo exec -u postgres db -- psql -c "CREATE TABLE readings (room text, celsius numeric);
+    INSERT INTO readings VALUES ('kitchen', 21.5), ('cellar', 12.0)"
+  piccolo exec mqtt -- mosquitto_pub -t garage/door -m closed -r -q 1
+}
+
+# protect VOLUME adds a copy to a volume in compose.yaml.
+protect() { sed -i "s/^  $1:\$/&\n    x-piccolo: {copies: 1}/" compose.yaml; }
+
+await_protected() { await 'State +protected' piccolo volume show "$1"; }
+await_database() { await 'accepting' piccolo exec db -- pg_isready; }
