@@ -21,7 +21,12 @@ func (s *server) anonymousCopies() (list []VolumeCopy) {
 	for _, v := range s.anonymous.All() {
 		c := VolumeCopy{Target: v.Target, Old: len(v.UsedBy) == 0, key: v.Name, place: v.Place()}
 		c.KeptVolume = workload.KeptVolume{
-			Name: v.Name, App: v.App, Volume: strings.TrimPrefix(v.Ref(), v.App+"/"), Node: v.Node.ID, NodeName: v.Node.Name, UsedBy: v.UsedBy,
+			Name:     v.Name,
+			App:      v.App,
+			Volume:   strings.TrimPrefix(v.Ref(), v.App+"/"),
+			Node:     v.Node.ID,
+			NodeName: v.Node.Name,
+			UsedBy:   v.UsedBy,
 		}
 		if v.Node.Lost() {
 			c.AsOf = new(v.Node.LostAt())
@@ -40,7 +45,8 @@ func (s *server) reachable(v anonymous.Volume) error {
 		return nil
 	}
 	return cmp.Or[error](s.places.Restarting(v.Node.ID),
-		api.Unavailablef("volume %s is on node %s, which is lost", v.Ref(), v.Node.Name).WithHint("bring the node back first"))
+		api.Unavailablef("volume %s is on node %s, which is lost", v.Ref(), v.Node.Name).
+			WithHint("bring the node back first"))
 }
 
 func (s *server) removeAnonymous(ctx context.Context, v anonymous.Volume, r RemoveRequest) (Removed, error) {
@@ -67,9 +73,11 @@ func (s *server) removeAnonymous(ctx context.Context, v anonymous.Volume, r Remo
 	return out, s.anonymous.Remove(ctx, v)
 }
 
-// restoreAnonymous gives an old copy, and those that its instance left at the same time, back to the service. The service
-// keeps running until the files are on its node, and its present files become old copies.
-func (s *server) restoreAnonymous(ctx context.Context, p auth.Principal, v anonymous.Volume, r RestoreRequest) ([]Restored, error) {
+// restoreAnonymous gives an old copy, and those that its instance left at the same time, back to the service. The
+// service keeps running until the files are on its node, and its present files become old copies.
+func (s *server) restoreAnonymous(
+	ctx context.Context, p auth.Principal, v anonymous.Volume, r RestoreRequest,
+) ([]Restored, error) {
 	if r != (RestoreRequest{Volume: r.Volume}) {
 		return nil, api.Invalidf("volume %s is anonymous, so it has no backups or history", r.Volume).
 			WithHint("restore it without options")
@@ -119,9 +127,13 @@ func (s *server) restoreAnonymous(ctx context.Context, p auth.Principal, v anony
 func (s *server) heir(v anonymous.Volume) (workload.InstanceStatus, error) {
 	all := slices.DeleteFunc(s.Status().Placed(v.App), func(i workload.InstanceStatus) bool {
 		planned := func(o workload.Instance) bool { return o.ID == i.ID }
-		return i.Service != v.Service || i.State == workload.StateLost || !slices.ContainsFunc(s.PlanOf(i.Node).Instances, planned)
+		if i.Service != v.Service || i.State == workload.StateLost {
+			return true
+		}
+		return !slices.ContainsFunc(s.PlanOf(i.Node).Instances, planned)
 	})
-	same := slices.DeleteFunc(slices.Clone(all), func(i workload.InstanceStatus) bool { return workload.SlotName(i.App, i.Service, i.Slot) != v.Slot })
+	inOtherSlot := func(i workload.InstanceStatus) bool { return workload.SlotName(i.App, i.Service, i.Slot) != v.Slot }
+	same := slices.DeleteFunc(slices.Clone(all), inOtherSlot)
 	switch {
 	case len(same) == 1:
 		return same[0], nil
@@ -131,7 +143,8 @@ func (s *server) heir(v anonymous.Volume) (workload.InstanceStatus, error) {
 		return workload.InstanceStatus{}, api.Interruptedf("service %s/%s is being updated or moved", v.App, v.Service).
 			WithHint("try again when it has finished")
 	}
-	return workload.InstanceStatus{}, api.Conflictf("no instance of service %s/%s can get volume %s", v.App, v.Service, v.Ref()).
+	return workload.InstanceStatus{}, api.Conflictf("no instance of service %s/%s can get volume %s",
+		v.App, v.Service, v.Ref()).
 		WithHint("deploy or scale the service first, or save the files with `piccolo volume export %s FILE`", v.Ref())
 }
 
@@ -159,10 +172,14 @@ type cargo struct {
 
 // cargoOf returns the anonymous volumes with files that the services of some volumes have on a node. It fails if they
 // cannot go to another node, in addition to the space in need.
-func (s *server) cargoOf(ctx context.Context, volumes []place.Volume, from, to topology.Node, need transfer.Space) (*cargo, error) {
+func (s *server) cargoOf(
+	ctx context.Context, volumes []place.Volume, from, to topology.Node, need transfer.Space,
+) (*cargo, error) {
 	c := &cargo{server: s}
 	moves := func(app, service string) bool {
-		return slices.ContainsFunc(volumes, func(v place.Volume) bool { return v.App == app && slices.Contains(v.Services, service) })
+		return slices.ContainsFunc(volumes, func(v place.Volume) bool {
+			return v.App == app && slices.Contains(v.Services, service)
+		})
 	}
 	for _, i := range s.ReportOf(from.ID).Instances {
 		if err := anonymous.Supported(from); err != nil && len(i.Anonymous) > 0 && moves(i.App, i.Service) {

@@ -57,9 +57,13 @@ type Imported struct {
 // Import replaces the contents of a volume with a tar archive, which may be compressed with gzip or zstd. No service
 // may be running with the volume. The previous contents are kept.
 var Import = op.Op[ImportRequest, Imported]{
-	ID: "importVolume", Route: "POST /api/v1/volumes/{volume}/import", Summary: "replace a volume's files with a tar archive",
-	Needs: auth.ContainersExec, On: func(r ImportRequest) auth.Resource { return OfVolume(r.Volume) }, Flags: op.Long,
-	Audit: func(r ImportRequest) (string, string) { return "import volume", r.Volume },
+	ID:      "importVolume",
+	Route:   "POST /api/v1/volumes/{volume}/import",
+	Summary: "replace a volume's files with a tar archive",
+	Needs:   auth.ContainersExec,
+	On:      func(r ImportRequest) auth.Resource { return OfVolume(r.Volume) },
+	Flags:   op.Long,
+	Audit:   func(r ImportRequest) (string, string) { return "import volume", r.Volume },
 	Check: func(r ImportRequest) error {
 		if r.Strip < 0 {
 			return api.Invalidf("invalid number of components to strip %d: must not be negative", r.Strip)
@@ -121,7 +125,8 @@ func (s *server) importArchive(ctx context.Context, p auth.Principal, r ImportRe
 	if v.Protection.Copies != nil {
 		return s.importProtected(ctx, v, r)
 	}
-	hold, err := s.places.Hold(ctx, "importing its data", v.Data) // the app may still be stopping, or be started meanwhile
+	// The app may still be stopping, or be started meanwhile.
+	hold, err := s.places.Hold(ctx, "importing its data", v.Data)
 	if err != nil {
 		return out, err
 	}

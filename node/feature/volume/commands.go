@@ -25,35 +25,48 @@ import (
 func Commands() []op.Command {
 	return []op.Command{{
 		Path: "volume", Usage: "manage the data of apps",
-		Help:     "A volume is a named volume or a writable bind mount. Commands name it APP/VOLUME, as `piccolo volume ls` shows it.",
+		Help: "A volume is a named volume or a writable bind mount. " +
+			"Commands name it APP/VOLUME, as `piccolo volume ls` shows it.",
 		Examples: []string{"piccolo volume ls", "piccolo volume move shop/pgdata board-3"},
 	}, {
 		Path: "volume ls", Args: "[APP]", Usage: "list the volumes of apps and the nodes that store them", Stale: true,
-		Help: "A volume without an app is left over from a removed app. Run `piccolo volume rm NAME` to delete its files. " +
+		Help: "A volume without an app is left over from a removed app. " +
+			"Run `piccolo volume rm NAME` to delete its files. " +
 			"`piccolo volume restore` gives the old copy of an anonymous volume back to its service.",
 		Examples: []string{"piccolo volume ls", "piccolo volume ls shop", "piccolo volume ls -o json"},
 		Action:   op.Custom(runList),
 	}, {
-		Path: "volume show", Args: "VOLUME", Usage: "describe a volume and its copies", Examples: []string{"piccolo volume show shop/pgdata"},
-		Action: op.Custom(runShow),
+		Path:     "volume show",
+		Args:     "VOLUME",
+		Usage:    "describe a volume and its copies",
+		Examples: []string{"piccolo volume show shop/pgdata"},
+		Action:   op.Custom(runShow),
 	}, {
 		Path: "volume move", Args: "VOLUME [NODE]", Usage: "move a volume and its services to another node",
-		Help: "The services stop while their files are copied, and all their volumes move together. The source keeps an old copy " +
-			"until you run `piccolo volume rm --old`. If the move fails or is interrupted, the services start again on the source. " +
+		Help: "The services stop while their files are copied, and all their volumes move together. " +
+			"The source keeps an old copy until you run `piccolo volume rm --old`. " +
+			"If the move fails or is interrupted, the services start again on the source. " +
 			"A volume with copies is copied while its services run, and they stop only to switch.",
 		Examples: []string{"piccolo volume move shop/pgdata board-3"},
 		Action:   op.Custom(runMove),
 	}, {
 		Path: "volume export", Args: "VOLUME FILE", Usage: "save a volume as a tar archive",
-		Help:     "FILE is compressed if its name ends in .gz, .tgz or .zst. Use - for standard output. Use --stop for a database.",
-		Examples: []string{"piccolo volume export shop/pgdata db.tar.zst --stop", "piccolo volume export shop/uploads - | tar t"},
-		Action:   op.Custom(runExport),
+		Help: "FILE is compressed if its name ends in .gz, .tgz or .zst. Use - for standard output. " +
+			"Use --stop for a database.",
+		Examples: []string{
+			"piccolo volume export shop/pgdata db.tar.zst --stop",
+			"piccolo volume export shop/uploads - | tar t",
+		},
+		Action: op.Custom(runExport),
 	}, {
 		Path: "volume import", Args: "VOLUME FILE", Usage: "replace a volume's files with a tar archive",
-		Help: "The app must be stopped. The archive may be compressed with gzip or zstd. Use - for standard input. The previous " +
-			"contents are kept until you run `piccolo volume rm --old`.",
-		Examples: []string{"piccolo volume import shop/pgdata db.tar.zst", "piccolo volume import shop/pgdata - < db.tar"},
-		Action:   op.Custom(runImport),
+		Help: "The app must be stopped. The archive may be compressed with gzip or zstd. Use - for standard input. " +
+			"The previous contents are kept until you run `piccolo volume rm --old`.",
+		Examples: []string{
+			"piccolo volume import shop/pgdata db.tar.zst",
+			"piccolo volume import shop/pgdata - < db.tar",
+		},
+		Action: op.Custom(runImport),
 	}, restoreCommand(), drillCommand(), {
 		Path: "volume rm", Args: "VOLUME", Usage: "delete the files of a volume",
 		Help:     "The current files of a volume can be deleted only if no service mounts it.",
@@ -76,7 +89,11 @@ func runList(ctx context.Context, c op.Doer, r struct {
 	Of string `arg:""`
 }) (op.Output, error) {
 	list, err := Copies(ctx, c, VolumeQuery{App: cmp.Or(r.Of, r.App), Sizes: true})
-	out := op.Output{Value: list, Text: "No volumes found.", Columns: []string{"APP", "VOLUME", "NODE", "NAME", "IN USE BY", "SIZE", "NOTE"}}
+	out := op.Output{
+		Value:   list,
+		Text:    "No volumes found.",
+		Columns: []string{"APP", "VOLUME", "NODE", "NAME", "IN USE BY", "SIZE", "NOTE"},
+	}
 	for _, v := range list {
 		out.Rows = append(out.Rows, []any{v.App, v.Volume, v.node(), v.name(), v.UsedBy, v.size(), v.notes()})
 	}
@@ -159,7 +176,8 @@ func runMove(ctx context.Context, c op.Doer, r struct {
 	consent
 }) (op.Output, error) {
 	if r.NoCopy && r.Node != "" {
-		question := fmt.Sprintf("The services of %s will use the files on %s, which may be old or missing. Continue?", r.Volume, r.Node)
+		question := fmt.Sprintf("The services of %s will use the files on %s, which may be old or missing. Continue?",
+			r.Volume, r.Node)
 		if err := op.TerminalOf(ctx).Confirm(question); err != nil {
 			return op.Output{}, err
 		}
@@ -179,7 +197,8 @@ func (m Moved) String() string {
 		if len(m.Volumes) == 1 {
 			volume = m.Volumes[0]
 		}
-		text += fmt.Sprintf(" The old copy on %s (%s) is kept until you run `piccolo volume rm %s --old`.", m.From, op.Bytes(m.Bytes), volume)
+		text += fmt.Sprintf(" The old copy on %s (%s) is kept until you run `piccolo volume rm %s --old`.",
+			m.From, op.Bytes(m.Bytes), volume)
 	}
 	return text
 }
@@ -203,7 +222,8 @@ func runExport(ctx context.Context, c op.Doer, r struct {
 		return op.Output{}, err
 	}
 	var total int64
-	if i := slices.IndexFunc(d.Copies, func(v VolumeCopy) bool { return !v.Old && v.Bytes != nil }); i >= 0 && r.Node == "" {
+	isMeasured := func(v VolumeCopy) bool { return !v.Old && v.Bytes != nil }
+	if i := slices.IndexFunc(d.Copies, isMeasured); i >= 0 && r.Node == "" {
 		total = *d.Copies[i].Bytes
 	}
 	if d.InUse && !r.Stop && r.Node == "" && d.Disk == nil {
@@ -225,14 +245,16 @@ func save(name string, fill func(io.Writer) error) error {
 	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
 		return api.Invalidf("%s is not a regular file", name).WithHint("use - and redirect standard output")
 	}
-	if ext := strings.ToLower(filepath.Ext(name)); slices.Contains([]string{".zip", ".7z", ".xz", ".txz", ".bz2", ".tbz2"}, ext) {
+	unsupported := []string{".zip", ".7z", ".xz", ".txz", ".bz2", ".tbz2"}
+	if ext := strings.ToLower(filepath.Ext(name)); slices.Contains(unsupported, ext) {
 		return api.Invalidf("cannot save the archive: the %s format is not supported", ext).
 			WithHint("use a name that ends in .tar, .tar.gz, .tgz or .tar.zst")
 	}
 	if err := bundle.CheckOverwrite(name); err != nil {
 		return err
 	}
-	f, err := renameio.NewPendingFile(name, renameio.WithTempDir(filepath.Dir(name)), renameio.WithStaticPermissions(0o600))
+	f, err := renameio.NewPendingFile(name,
+		renameio.WithTempDir(filepath.Dir(name)), renameio.WithStaticPermissions(0o600))
 	if err != nil {
 		return api.Invalidf("cannot save the archive: %w", err)
 	}
@@ -281,7 +303,8 @@ func runImport(ctx context.Context, c op.Doer, r struct {
 	done, err := Import.Call(ctx, c, r.ImportRequest)
 	text := fmt.Sprintf("Imported %s on %s.", r.Volume, done.Node)
 	if done.Replaced != "" {
-		text += fmt.Sprintf(" The previous contents are kept in %s until you run `piccolo volume rm %s --old`.", done.Replaced, r.Volume)
+		text += fmt.Sprintf(" The previous contents are kept in %s until you run `piccolo volume rm %s --old`.",
+			done.Replaced, r.Volume)
 	} else if done.Snapshot != "" {
 		text += " The previous contents are kept as snapshot " + done.Snapshot + "."
 	}
@@ -304,7 +327,8 @@ func runRemove(ctx context.Context, c op.Doer, r struct {
 	}
 	done, err := Remove.Call(ctx, c, r.RemoveRequest)
 	if len(done.Kept) > 0 {
-		what = fmt.Sprintf("the protected files of %s. An old copy remains: run `piccolo volume rm %s` to delete it", r.Volume, done.Kept[0])
+		what = fmt.Sprintf("the protected files of %s. An old copy remains: run `piccolo volume rm %s` to delete it",
+			r.Volume, done.Kept[0])
 	}
 	return op.Output{Value: done, Text: "Deleted " + what + "."}, err
 }

@@ -58,7 +58,11 @@ func (s *server) standing(name string) workload.App {
 }
 
 // onHolders calls do for each node that has a project path, with the request's body.
-func (s *server) onHolders(r deploy.FilesRequest, from string, do func(n topology.Node, path string, d transfer.Delivery, body io.Reader) error) error {
+func (s *server) onHolders(
+	r deploy.FilesRequest,
+	from string,
+	do func(n topology.Node, path string, d transfer.Delivery, body io.Reader) error,
+) error {
 	d := transfer.Delivery{
 		ID: r.Delivery, From: from, Digest: r.Digest, Plain: workload.OwnPath(r.App, r.Name),
 		Overwrite: r.Conflicts == deploy.Overwrite, Keep: r.Conflicts == deploy.Keep,
@@ -71,7 +75,8 @@ func (s *server) onHolders(r deploy.FilesRequest, from string, do func(n topolog
 		if err != nil {
 			return err
 		} else if len(all) > maxShared {
-			return api.Invalidf("%s is on several nodes, so its changes may have at most %d MiB", d.Plain, maxShared>>20)
+			return api.Invalidf("%s is on several nodes, so its changes may have at most %d MiB",
+				d.Plain, maxShared>>20)
 		}
 		body = func() io.Reader { return bytes.NewReader(all) }
 	}
@@ -98,7 +103,8 @@ func (s *server) onHolders(r deploy.FilesRequest, from string, do func(n topolog
 	return nil
 }
 
-// compareOn compares a path on one node. It fails if the node is of a release that would remove files without being asked.
+// compareOn compares a path on one node. It fails if the node is of a release that would remove files
+// without being asked.
 func (s *server) compareOn(ctx context.Context, n topology.Node, path string, d transfer.Delivery, list io.Reader,
 ) (transfer.Comparison, error) {
 	node := transfer.On(s.Host, n.ID)
@@ -118,7 +124,9 @@ func (s *server) compareOn(ctx context.Context, n topology.Node, path string, d 
 }
 
 // compareFiles serves deploy.CompareFiles.
-func (s *server) compareFiles(ctx context.Context, p auth.Principal, r deploy.FilesRequest) (deploy.FilesComparison, error) {
+func (s *server) compareFiles(
+	ctx context.Context, p auth.Principal, r deploy.FilesRequest,
+) (deploy.FilesComparison, error) {
 	if err := s.Fresh(ctx); err != nil {
 		return deploy.FilesComparison{}, err
 	}
@@ -137,10 +145,14 @@ func (s *server) compareFiles(ctx context.Context, p auth.Principal, r deploy.Fi
 	if current == "" {
 		err = topology.Understood(s.Cluster.Nodes(), workload.DeliveryFormat, "file deliveries")
 	}
-	if err == nil && (mounted || len(s.holders(r.App, own)) > 0) && auth.Authorize(p, auth.ContainersExec, auth.OfApp(r.App)) != nil {
+	needsExec := err == nil && (mounted || len(s.holders(r.App, own)) > 0)
+	if needsExec && auth.Authorize(p, auth.ContainersExec, auth.OfApp(r.App)) != nil {
 		err = &api.Error{
-			Kind: api.KindDenied, Err: auth.ErrDenied, Message: "delivering edits to " + own + " requires the right to exec",
-			Hint: "deploy as an administrator or as an operator with --exec; for a Git source, run `piccolo deploy --from` with --exec",
+			Kind:    api.KindDenied,
+			Err:     auth.ErrDenied,
+			Message: "delivering edits to " + own + " requires the right to exec",
+			Hint: "deploy as an administrator or as an operator with --exec; " +
+				"for a Git source, run `piccolo deploy --from` with --exec",
 		}
 	}
 	if err == nil {

@@ -98,7 +98,8 @@ func (x *drill) close() {
 
 func (d *Drilled) check(ctx context.Context) func(io.Reader) error {
 	return func(archive io.Reader) (err error) {
-		d.Files, d.Bytes, err = transfer.Check(io.TeeReader(archive, op.Counting(ctx, "reading the files of "+d.Volume, 0, io.Discard)))
+		progress := op.Counting(ctx, "reading the files of "+d.Volume, 0, io.Discard)
+		d.Files, d.Bytes, err = transfer.Check(io.TeeReader(archive, progress))
 		return err
 	}
 }
@@ -165,8 +166,9 @@ type drillFlags struct {
 func drillCommand() op.Command {
 	return op.Command{
 		Path: "backup drill", Args: "[VOLUME]", Usage: "test that the newest backups of volumes can be restored",
-		Help: "VOLUME is APP/VOLUME or an app. The default is every volume that has backups. Each backup is downloaded and decrypted, " +
-			"and all its files are read. Nothing is changed or stopped. A protected volume needs room for a temporary image on a node. " +
+		Help: "VOLUME is APP/VOLUME or an app. The default is every volume that has backups. " +
+			"Each backup is downloaded and decrypted, and all its files are read. Nothing is changed or stopped. " +
+			"A protected volume needs room for a temporary image on a node. " +
 			"The exit code is 1 if a backup cannot be read.",
 		Examples: []string{"piccolo backup drill --key recovery.key"},
 		Action:   op.Custom(runDrill),

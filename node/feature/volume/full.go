@@ -50,7 +50,8 @@ func (f *fullDisks) hint(a *workload.Alert) {
 	if text, _ := f.lookUp(*a); text != "" {
 		advice := workload.AboutOthers(text + "; delete files in it, move it with `piccolo volume move`, or ")
 		hint := workload.Say(advice, a.Hint)
-		a.Hint, a.HintMarks = hint.Plain, hint.Marks
+		a.Hint = hint.Plain
+		a.HintMarks = hint.Marks
 	}
 }
 
@@ -89,7 +90,8 @@ func (f *fullDisks) largestOn(ctx context.Context, node string) (text string) {
 	ctx, cancel := context.WithTimeout(ctx, measureTime)
 	defer cancel()
 	most := int64(largeVolume)
-	for _, c := range slices.DeleteFunc(f.copies(), func(c VolumeCopy) bool { return c.Node != node || c.Disk != nil }) {
+	plainCopies := slices.DeleteFunc(f.copies(), func(c VolumeCopy) bool { return c.Node != node || c.Disk != nil })
+	for _, c := range plainCopies {
 		u, err := transfer.On(f.Host, node).Stat(ctx, c.place)
 		if err != nil || u.Free >= lowSpace || u.Needs().Bytes < most {
 			continue

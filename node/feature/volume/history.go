@@ -30,9 +30,14 @@ func (r SnapshotRequest) resource() auth.Resource { return OfVolume(r.Volume) }
 
 // MakeSnapshot names the present state of a protected volume, and of the others on its disk. Its services keep running.
 var MakeSnapshot = op.Op[SnapshotRequest, history.VolumeSnapshot]{
-	ID: "makeVolumeSnapshot", Route: "POST /api/v1/volumes/{volume}/snapshots/{name}", Summary: "make a snapshot of a volume",
-	Needs: auth.AppsWrite, On: SnapshotRequest.resource, Flags: op.Long, Repeatable: op.Always[SnapshotRequest],
-	Audit: func(r SnapshotRequest) (string, string) { return "make snapshot " + r.Name, r.Volume },
+	ID:         "makeVolumeSnapshot",
+	Route:      "POST /api/v1/volumes/{volume}/snapshots/{name}",
+	Summary:    "make a snapshot of a volume",
+	Needs:      auth.AppsWrite,
+	On:         SnapshotRequest.resource,
+	Flags:      op.Long,
+	Repeatable: op.Always[SnapshotRequest],
+	Audit:      func(r SnapshotRequest) (string, string) { return "make snapshot " + r.Name, r.Volume },
 	Check: func(r SnapshotRequest) error {
 		if strings.HasPrefix(r.Name, stalePrefix) {
 			return api.Invalidf("invalid snapshot name: the prefix %q is reserved", stalePrefix)
@@ -43,9 +48,14 @@ var MakeSnapshot = op.Op[SnapshotRequest, history.VolumeSnapshot]{
 
 // RemoveSnapshot removes a snapshot. Only an administrator may remove a stale one.
 var RemoveSnapshot = op.Op[SnapshotRequest, op.None]{
-	ID: "removeVolumeSnapshot", Route: "DELETE /api/v1/volumes/{volume}/snapshots/{name}", Summary: "remove a snapshot of a volume",
-	Needs: auth.AppsWrite, On: SnapshotRequest.resource, Flags: op.Long, Check: checkSnapshotName,
-	Audit: func(r SnapshotRequest) (string, string) { return "remove snapshot " + r.Name, r.Volume },
+	ID:      "removeVolumeSnapshot",
+	Route:   "DELETE /api/v1/volumes/{volume}/snapshots/{name}",
+	Summary: "remove a snapshot of a volume",
+	Needs:   auth.AppsWrite,
+	On:      SnapshotRequest.resource,
+	Flags:   op.Long,
+	Check:   checkSnapshotName,
+	Audit:   func(r SnapshotRequest) (string, string) { return "remove snapshot " + r.Name, r.Volume },
 }
 
 func checkSnapshotName(r SnapshotRequest) error {
@@ -58,9 +68,13 @@ func checkSnapshotName(r SnapshotRequest) error {
 // RollBackWithData is like the rollback of an app, but also restores its protected volumes to the state in which that
 // revision left them. The later data is kept as a snapshot.
 var RollBackWithData = op.Op[api.RollbackRequest, api.Deployment]{
-	ID: "rollBackAppWithData", Route: "POST /api/v1/apps/{app}/rollback-with-data", Summary: "roll back an app and its data",
-	Needs: auth.AppsWrite, On: api.RollBackApp.On, Flags: op.Long,
-	Audit: func(r api.RollbackRequest) (string, string) { return "roll back data", r.App },
+	ID:      "rollBackAppWithData",
+	Route:   "POST /api/v1/apps/{app}/rollback-with-data",
+	Summary: "roll back an app and its data",
+	Needs:   auth.AppsWrite,
+	On:      api.RollBackApp.On,
+	Flags:   op.Long,
+	Audit:   func(r api.RollbackRequest) (string, string) { return "roll back data", r.App },
 }
 
 // settled returns the disk of a volume, once that has its data.
@@ -85,7 +99,9 @@ func (s *server) findSettled(p auth.Principal, ref string) (disk.Record, error) 
 	return s.settled(v)
 }
 
-func (s *server) makeSnapshot(ctx context.Context, p auth.Principal, r SnapshotRequest) (made history.VolumeSnapshot, err error) {
+func (s *server) makeSnapshot(
+	ctx context.Context, p auth.Principal, r SnapshotRequest,
+) (made history.VolumeSnapshot, err error) {
 	d, err := s.findSettled(p, r.Volume)
 	if err != nil {
 		return made, err
@@ -105,7 +121,9 @@ func (s *server) removeSnapshot(ctx context.Context, p auth.Principal, r Snapsho
 	return s.history.RemoveSnapshot(ctx, d, r.Name)
 }
 
-func (s *server) rollBackWithData(ctx context.Context, p auth.Principal, r api.RollbackRequest) (d api.Deployment, err error) {
+func (s *server) rollBackWithData(
+	ctx context.Context, p auth.Principal, r api.RollbackRequest,
+) (d api.Deployment, err error) {
 	to, err := s.Cluster.RollbackTarget(r)
 	if err == nil {
 		err = s.Cluster.MayReach(p, r.App)
@@ -125,10 +143,13 @@ func (s *server) rollBackWithData(ctx context.Context, p auth.Principal, r api.R
 func snapshotCommand() op.Command {
 	return op.Command{
 		Path: "volume snapshot", Args: "VOLUME NAME", Usage: "name the present state of a protected volume",
-		Help: "The services keep running. A snapshot is kept until you remove it. `piccolo volume show` lists the snapshots, and " +
-			"`piccolo volume restore --snapshot` restores one.",
-		Examples: []string{"piccolo volume snapshot shop/pgdata before-sale", "piccolo volume snapshot shop/pgdata before-sale --rm"},
-		Action:   op.Custom(runSnapshot),
+		Help: "The services keep running. A snapshot is kept until you remove it. " +
+			"`piccolo volume show` lists the snapshots, and `piccolo volume restore --snapshot` restores one.",
+		Examples: []string{
+			"piccolo volume snapshot shop/pgdata before-sale",
+			"piccolo volume snapshot shop/pgdata before-sale --rm",
+		},
+		Action: op.Custom(runSnapshot),
 	}
 }
 
@@ -141,7 +162,8 @@ func runSnapshot(ctx context.Context, c op.Doer, r struct {
 		return op.Output{Value: op.Outcome{Done: "removed"}, Text: "Snapshot " + r.Name + " removed."}, err
 	}
 	made, err := MakeSnapshot.Call(ctx, c, r.SnapshotRequest)
-	return op.Output{Value: made, Text: fmt.Sprintf("Snapshot %s is stored on %s.", made.Name, strings.Join(made.Nodes, ", "))}, err
+	text := fmt.Sprintf("Snapshot %s is stored on %s.", made.Name, strings.Join(made.Nodes, ", "))
+	return op.Output{Value: made, Text: text}, err
 }
 
 func showHistory(h history.VolumeHistory, line func(label, text string)) {
@@ -151,6 +173,7 @@ func showHistory(h history.VolumeHistory, line func(label, text string)) {
 	}
 	line("History", text)
 	for _, o := range h.Snapshots {
-		line("Snapshot", fmt.Sprintf("%s of %s, on %s", o.Name, o.Time.Local().Format(time.DateTime), strings.Join(o.Nodes, ", ")))
+		taken := o.Time.Local().Format(time.DateTime)
+		line("Snapshot", fmt.Sprintf("%s of %s, on %s", o.Name, taken, strings.Join(o.Nodes, ", ")))
 	}
 }

@@ -64,8 +64,11 @@ type VolumeQuery struct {
 
 // List lists the volumes and writable bind mounts on each node, including old copies and those of removed apps.
 var List = op.Op[VolumeQuery, []VolumeCopy]{
-	ID: "listVolumeCopies", Route: "GET /api/v1/volumes/copies", Summary: "list the volumes and bind mounts on each node",
-	Needs: auth.AppsRead, On: op.Filtered[VolumeQuery],
+	ID:      "listVolumeCopies",
+	Route:   "GET /api/v1/volumes/copies",
+	Summary: "list the volumes and bind mounts on each node",
+	Needs:   auth.AppsRead,
+	On:      op.Filtered[VolumeQuery],
 }
 
 // VolumeDetail describes a volume.
@@ -83,7 +86,11 @@ type VolumeDetail struct {
 
 // Show describes a volume, which is named APP/NAME with an escaped slash. The nodes measure it for up to ten seconds.
 var Show = op.Op[string, VolumeDetail]{
-	ID: "getVolume", Route: "GET /api/v1/volumes/{volume}", Summary: "describe a volume", Needs: auth.AppsRead, On: OfVolume,
+	ID:      "getVolume",
+	Route:   "GET /api/v1/volumes/{volume}",
+	Summary: "describe a volume",
+	Needs:   auth.AppsRead,
+	On:      OfVolume,
 }
 
 // listTime and showTime limit the measurements, and maxMeasuring is how many of them a request runs at a time.
@@ -103,7 +110,8 @@ func (s *server) list(ctx context.Context, p auth.Principal, q VolumeQuery) ([]V
 }
 
 func (s *server) show(ctx context.Context, p auth.Principal, ref string) (VolumeDetail, error) {
-	d := VolumeDetail{Copies: slices.DeleteFunc(s.withLeftovers(ref), func(c VolumeCopy) bool { return !p.Sees(c.App) })}
+	hidden := func(c VolumeCopy) bool { return !p.Sees(c.App) }
+	d := VolumeDetail{Copies: slices.DeleteFunc(s.withLeftovers(ref), hidden)}
 	if v, err := s.places.Find(ref); err == nil {
 		d.Data = &v.Data
 		d.InUse = len(s.Users(v.Key)) > 0
@@ -131,14 +139,18 @@ func (s *server) copies() []VolumeCopy {
 	volumes := s.places.All()
 	for _, kept := range s.Cluster.Volumes() {
 		c := VolumeCopy{KeptVolume: kept, key: kept.Name, place: transfer.Place{Volume: kept.Name}}
-		if i := slices.IndexFunc(volumes, func(v place.Volume) bool { return v.Ref() == c.Ref() && v.Key == c.key }); i >= 0 {
+		isThisVolume := func(v place.Volume) bool { return v.Ref() == c.Ref() && v.Key == c.key }
+		if i := slices.IndexFunc(volumes, isThisVolume); i >= 0 {
 			c.place = volumes[i].Place
 		}
 		list = append(list, c)
 	}
 	unmounted := func(key, path string) {
 		if path != "" && !slices.ContainsFunc(volumes, func(v place.Volume) bool { return v.Key == key }) {
-			volumes = append(volumes, place.Volume{Data: workload.Data{Key: key, Path: path}, Place: transfer.Place{Path: path}})
+			volumes = append(volumes, place.Volume{
+				Data:  workload.Data{Key: key, Path: path},
+				Place: transfer.Place{Path: path},
+			})
 		}
 	}
 	for _, l := range s.places.Locations() {
@@ -232,7 +244,10 @@ func (s *server) measure(ctx context.Context, list []VolumeCopy, limit time.Dura
 func (s *server) sharedPath(node string, p transfer.Place, own ...place.Volume) error {
 	for _, app := range s.Apps() {
 		for _, i := range s.Status().Placed(app.Name) {
-			if i.Node != node || slices.ContainsFunc(own, func(v place.Volume) bool { return v.App == i.App && slices.Contains(v.Services, i.Service) }) {
+			usedByInstance := func(v place.Volume) bool {
+				return v.App == i.App && slices.Contains(v.Services, i.Service)
+			}
+			if i.Node != node || slices.ContainsFunc(own, usedByInstance) {
 				continue
 			}
 			for _, path := range hostPaths(app, i.Service) {

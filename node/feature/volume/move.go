@@ -39,8 +39,12 @@ type Moved struct {
 // keeps an old copy. If the move fails or the caller disconnects, the services start again on the source. A move to the
 // node that has the volume succeeds, and changes nothing.
 var Move = op.Op[MoveRequest, Moved]{
-	ID: "moveVolume", Route: "POST /api/v1/volumes/{volume}/move", Summary: "move a volume and its services to another node",
-	Needs: auth.AppsWrite, On: func(r MoveRequest) auth.Resource { return OfVolume(r.Volume) }, Flags: op.Long,
+	ID:         "moveVolume",
+	Route:      "POST /api/v1/volumes/{volume}/move",
+	Summary:    "move a volume and its services to another node",
+	Needs:      auth.AppsWrite,
+	On:         func(r MoveRequest) auth.Resource { return OfVolume(r.Volume) },
+	Flags:      op.Long,
 	Repeatable: func(r MoveRequest) bool { return r.Node != "" },
 	Audit: func(r MoveRequest) (string, string) {
 		operation := "move volume to " + topology.Shorten(cmp.Or(r.Node, "another node"))
@@ -201,7 +205,9 @@ func (m *move) prepare(p auth.Principal, r MoveRequest) (err error) {
 		return nil
 	case !slices.Contains(candidates, m.to.ID):
 		return cmp.Or[error](m.places.Restarting(m.to.ID),
-			api.Conflictf("node %s cannot run the services of volume %s; its status is %s", m.to.Name, r.Volume, m.to.Status).WithHint(hint))
+			api.Conflictf("node %s cannot run the services of volume %s; its status is %s",
+				m.to.Name, r.Volume, m.to.Status).
+				WithHint(hint))
 	}
 	return nil
 }
@@ -237,9 +243,12 @@ func (m *move) movable(v place.Volume) error {
 // check asks the nodes whether the move can succeed, while the services still run. It returns the bytes to copy.
 func (m *move) check(ctx context.Context) (total int64, err error) {
 	op.Report(ctx, op.Progress{Text: "checking " + m.from.Name + " and " + m.to.Name})
-	from, to := transfer.On(m.Host, m.from.ID), transfer.On(m.Host, m.to.ID)
+	from := transfer.On(m.Host, m.from.ID)
+	to := transfer.On(m.Host, m.to.ID)
 	for i, v := range m.volumes {
-		contains := func(o place.Volume) bool { return o.Place.Path != v.Place.Path && within(v.Place.Path, o.Place.Path) }
+		contains := func(o place.Volume) bool {
+			return o.Place.Path != v.Place.Path && within(v.Place.Path, o.Place.Path)
+		}
 		same := func(o place.Volume) bool { return o.Place.String() == v.Place.String() }
 		if slices.ContainsFunc(m.volumes, contains) || slices.ContainsFunc(m.volumes[:i], same) {
 			continue
@@ -282,7 +291,8 @@ func (m *move) checkReadOnly(ctx context.Context) error {
 				if exists, err := transfer.On(m.Host, m.to.ID).Exists(ctx, transfer.Place{Path: path}); err != nil {
 					return err
 				} else if !exists {
-					return api.Conflictf("service %s/%s mounts %s read-only, which node %s does not have", v.App, service, path, m.to.Name).
+					return api.Conflictf("service %s/%s mounts %s read-only, which node %s does not have",
+						v.App, service, path, m.to.Name).
 						WithHint("copy it there first: only writable paths move")
 				}
 			}
@@ -326,7 +336,8 @@ func (m *move) checkDestination() error {
 
 // copy replaces nothing on the destination until all parts have arrived.
 func (m *move) copy(ctx context.Context) error {
-	from, to := transfer.On(m.Host, m.from.ID), transfer.On(m.Host, m.to.ID)
+	from := transfer.On(m.Host, m.from.ID)
+	to := transfer.On(m.Host, m.to.ID)
 	var all []*transfer.Staged
 	for _, p := range m.parts {
 		before, err := from.Stat(ctx, p.Place)
@@ -384,7 +395,8 @@ func (m *move) undo(ctx context.Context) {
 	}
 }
 
-// leavesReader returns an error if a service of v's app would stay behind, and read the old copy through a parent directory.
+// leavesReader returns an error if a service of v's app would stay behind, and read the old copy through a
+// parent directory.
 func (m *move) leavesReader(v place.Volume) error {
 	app, err := m.Cluster.App(v.App)
 	for _, i := range m.Status().Placed(v.App) {
@@ -398,7 +410,8 @@ func (m *move) leavesReader(v place.Volume) error {
 			continue
 		}
 		if slices.ContainsFunc(hostPaths(app, s.Name), func(dir string) bool { return within(v.Path, dir) }) {
-			return api.Conflictf("service %s/%s mounts a parent of %s, and would keep reading the old copy", i.App, s.Name, v.Path).
+			return api.Conflictf("service %s/%s mounts a parent of %s, and would keep reading the old copy",
+				i.App, s.Name, v.Path).
 				WithHint("also mount %s in that service, so that it moves too", v.Path)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// namesFree refuses a volume whose Podman name is taken by one that another app has left behind, such as "db-data" of app
-// "shop" for "data" of app "shop-db". Only the node knows the owner of such a volume.
+// namesFree refuses a volume whose Podman name is taken by one that another app has left behind, such as "db-data" of
+// app "shop" for "data" of app "shop-db". Only the node knows the owner of such a volume.
 func (s *server) namesFree(app workload.App) error {
 	ctx, cancel := context.WithTimeout(context.Background(), listTime)
 	defer cancel()
@@ -22,7 +22,8 @@ func (s *server) namesFree(app workload.App) error {
 			continue
 		}
 		if s.hasOtherOwner(ctx, v.Node, transfer.PlaceOf(app, data[i])) {
-			return api.Conflictf("volume %s would be named %s, which another app has left on node %s", data[i].Name, v.Name, v.NodeName).
+			return api.Conflictf("volume %s would be named %s, which another app has left on node %s",
+				data[i].Name, v.Name, v.NodeName).
 				WithHint("rename the volume, or have an administrator run `piccolo volume rm %s`", v.Name)
 		}
 	}
@@ -45,7 +46,8 @@ func (s *server) withoutOthersLeftovers(ctx context.Context, app string, list []
 	ctx, cancel := context.WithTimeout(ctx, listTime)
 	defer cancel()
 	return slices.DeleteFunc(list, func(c VolumeCopy) bool {
-		return c.namedAfter(app) && c.AsOf == nil && s.hasOtherOwner(ctx, c.Node, transfer.Place{Volume: c.Name, App: app})
+		return c.namedAfter(app) && c.AsOf == nil &&
+			s.hasOtherOwner(ctx, c.Node, transfer.Place{Volume: c.Name, App: app})
 	})
 }
 

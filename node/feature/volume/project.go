@@ -26,12 +26,16 @@ type FillRequest struct {
 	From io.Reader `json:"-" upload:"binary"`
 }
 
-// Fill creates /srv/piccolo-apps/APP/NAME on a node before the app mounts it. Its services then run on that node. It never
-// replaces files.
+// Fill creates /srv/piccolo-apps/APP/NAME on a node before the app mounts it. Its services then run on that node. It
+// never replaces files.
 var Fill = op.Op[FillRequest, op.None]{
-	ID: "fillAppPath", Route: "PUT /api/v1/apps/{app}/paths/{name}", Summary: "upload the first contents of a project directory",
-	Needs: auth.ContainersExec, On: func(r FillRequest) auth.Resource { return auth.OfApp(r.App) }, Flags: op.Long,
-	Audit: func(r FillRequest) (string, string) { return "fill volume", r.App + "/" + r.Name },
+	ID:      "fillAppPath",
+	Route:   "PUT /api/v1/apps/{app}/paths/{name}",
+	Summary: "upload the first contents of a project directory",
+	Needs:   auth.ContainersExec,
+	On:      func(r FillRequest) auth.Resource { return auth.OfApp(r.App) },
+	Flags:   op.Long,
+	Audit:   func(r FillRequest) (string, string) { return "fill volume", r.App + "/" + r.Name },
 	Check: func(r FillRequest) error {
 		if topology.ValidateName(r.App) != nil || !workload.ValidOwnName(r.Name) {
 			return api.Invalidf("invalid app or directory name %q", topology.Shorten(r.App+"/"+r.Name))

@@ -30,9 +30,12 @@ type TakeoverRequest struct {
 // TakeOver makes a copy the writer of a blocked volume, although it may lack acknowledged writes. A node that returns
 // with such writes keeps them as a stale snapshot.
 var TakeOver = op.Op[TakeoverRequest, disk.Takeover]{
-	ID: "takeOverVolume", Route: "POST /api/v1/volumes/{volume}/takeover", Summary: "continue with a copy that may be outdated",
-	Needs: auth.NewAction("volumes:takeover", auth.RoleAdmin), ServedBy: op.Leader,
-	On: func(r TakeoverRequest) auth.Resource { return OfVolume(r.Volume) },
+	ID:       "takeOverVolume",
+	Route:    "POST /api/v1/volumes/{volume}/takeover",
+	Summary:  "continue with a copy that may be outdated",
+	Needs:    auth.NewAction("volumes:takeover", auth.RoleAdmin),
+	ServedBy: op.Leader,
+	On:       func(r TakeoverRequest) auth.Resource { return OfVolume(r.Volume) },
 	Audit: func(r TakeoverRequest) (string, string) {
 		return "take over volume on " + topology.Shorten(r.Node), r.Volume
 	},
@@ -102,7 +105,13 @@ func (s *server) protectedCopies() (list []VolumeCopy) {
 		n, _ := s.Cluster.Node(r.Writer) // zero if it was removed
 		for _, v := range r.Volumes {
 			c := VolumeCopy{Path: v.Path, Disk: &info, key: v.Key}
-			c.KeptVolume = workload.KeptVolume{Name: cmp.Or(v.Path, v.Key), App: r.App, Volume: v.Name, Node: r.Writer, NodeName: info.Writer}
+			c.KeptVolume = workload.KeptVolume{
+				Name:     cmp.Or(v.Path, v.Key),
+				App:      r.App,
+				Volume:   v.Name,
+				Node:     r.Writer,
+				NodeName: info.Writer,
+			}
 			if n.Lost() {
 				c.AsOf = new(n.LostAt())
 			}
@@ -162,8 +171,9 @@ func showDisk(d disk.DiskInfo, line func(label, text string)) {
 func takeoverCommand() op.Command {
 	return op.Command{
 		Path: "volume takeover", Args: "VOLUME NODE", Usage: "continue a blocked volume with the copy on a node",
-		Help: "The copy may lack the latest writes, so the command first says how old it is. If the old writer returns, it keeps " +
-			"its own data as a snapshot named stale-DATE. Make sure that it is off: while it has no master, it may still accept writes.",
+		Help: "The copy may lack the latest writes, so the command first says how old it is. " +
+			"If the old writer returns, it keeps its own data as a snapshot named stale-DATE. " +
+			"Make sure that it is off: while it has no master, it may still accept writes.",
 		Examples: []string{"piccolo volume takeover shop/pgdata board-2"},
 		Action: op.Custom(func(ctx context.Context, c op.Doer, r struct {
 			TakeoverRequest
@@ -193,15 +203,19 @@ func confirmTakeover(ctx context.Context, c op.Doer, r TakeoverRequest) (disk.Ta
 func describeTakeover(volume string, t disk.Takeover) string {
 	switch {
 	case t.Node == t.Writer:
-		return fmt.Sprintf("%s is the last known writer of %s. The writes of any later writer will be missing.", t.Node, volume)
+		return fmt.Sprintf("%s is the last known writer of %s. The writes of any later writer will be missing.",
+			t.Node, volume)
 	case t.Written.IsZero():
-		return fmt.Sprintf("The age of the copy of %s on %s is unknown. Later writes on %s will be missing.", volume, t.Node, t.Writer)
+		return fmt.Sprintf("The age of the copy of %s on %s is unknown. Later writes on %s will be missing.",
+			volume, t.Node, t.Writer)
 	}
-	return fmt.Sprintf("The last write in the copy of %s on %s is from %s (%s ago). Later writes on %s will be missing.",
+	return fmt.Sprintf("The last write in the copy of %s on %s is from %s (%s ago). "+
+		"Later writes on %s will be missing.",
 		volume, t.Node, t.Written.Local().Format(time.DateTime), time.Since(t.Written).Round(time.Second), t.Writer)
 }
 
-// RemovalWarning describes what protected and anonymous volumes lose with a node. It also returns the names of all protected ones.
+// RemovalWarning describes what protected and anonymous volumes lose with a node. It also returns the names of all
+// protected ones.
 func RemovalWarning(ctx context.Context, c op.Doer, node string) (warning string, protected map[string]bool) {
 	list, _ := List.Call(ctx, c, VolumeQuery{}) // older masters have no protected volumes
 	protected = map[string]bool{}
@@ -224,18 +238,22 @@ func RemovalWarning(ctx context.Context, c op.Doer, node string) (warning string
 		}
 	}
 	if len(names) > 0 {
-		warning = fmt.Sprintf(" No other node has the current data of %s. To use it, this node must join again and take it over.", strings.Join(names, ", "))
+		warning = fmt.Sprintf(" No other node has the current data of %s. "+
+			"To use it, this node must join again and take it over.", strings.Join(names, ", "))
 	}
 	if len(histories) > 0 {
-		warning += fmt.Sprintf(" The history and snapshots of %s on this node will be lost.", strings.Join(histories, ", "))
+		warning += fmt.Sprintf(" The history and snapshots of %s on this node will be lost.",
+			strings.Join(histories, ", "))
 	}
 	if len(anonymous) > 0 {
-		warning += fmt.Sprintf(" Only this node has the anonymous volumes %s: to keep them, drain it and run `piccolo volume restore` first.", strings.Join(anonymous, ", "))
+		warning += fmt.Sprintf(" Only this node has the anonymous volumes %s: "+
+			"to keep them, drain it and run `piccolo volume restore` first.", strings.Join(anonymous, ", "))
 	}
 	return warning, protected
 }
 
-// offerTime is how long OfferTakeovers waits for the nodes to answer the recovered master, and offerPoll how often it asks.
+// offerTime is how long OfferTakeovers waits for the nodes to answer the recovered master, and
+// offerPoll how often it asks.
 const offerTime, offerPoll = 15 * time.Second, 250 * time.Millisecond
 
 // OfferTakeovers describes the volumes that are blocked after a recovery. With ask, it offers to take each one over.
@@ -260,7 +278,8 @@ func OfferTakeovers(ctx context.Context, c op.Doer, ask bool) {
 		} else if ok {
 			terminal.Note(describeTakeover(v.Ref(), t))
 		}
-		terminal.Note(fmt.Sprintf("To accept a possible loss, run `piccolo volume takeover %s %s`.", v.Ref(), cmp.Or(t.Node, "NODE")))
+		terminal.Note(fmt.Sprintf("To accept a possible loss, run `piccolo volume takeover %s %s`.",
+			v.Ref(), cmp.Or(t.Node, "NODE")))
 	}
 }
 
@@ -275,7 +294,9 @@ func findOffers(ctx context.Context, c op.Doer) (blocked []VolumeCopy, offers ma
 		blocked = append(blocked, v)
 		for _, other := range slices.Concat([]disk.DiskCopy{{Node: v.Disk.Writer}}, v.Disk.Copies) {
 			t, err := TakeOver.Call(ctx, c, TakeoverRequest{Volume: v.Ref(), Node: other.Node, DryRun: true})
-			if best, ok := offers[v.Ref()]; err == nil && (!ok || best.Node != best.Writer && t.Written.After(best.Written)) {
+			best, ok := offers[v.Ref()]
+			better := !ok || best.Node != best.Writer && t.Written.After(best.Written)
+			if err == nil && better {
 				offers[v.Ref()] = t
 			}
 		}

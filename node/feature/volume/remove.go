@@ -71,7 +71,8 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 	if isProtected && r.allOldCopies() {
 		isMounted := d.Verified(s.Epoch().Number) && s.disks.Status(d.Writer, d.ID).Mounted
 		if !isMounted {
-			return out, api.Conflictf("the disk of volume %s is not mounted, so its old copies may be all that is left", r.Volume).
+			return out, api.Conflictf("the disk of volume %s is not mounted, so its old copies may be all that is left",
+				r.Volume).
 				WithHint("use --node to delete one anyway")
 		}
 	}
@@ -248,7 +249,8 @@ type removalFacts struct {
 	isOld bool
 	// inUse means that an instance mounts the copy.
 	inUse bool
-	// neededByApp reports whether an app expects its data on the copy's node. It searches all apps, so it is called last.
+	// neededByApp reports whether an app expects its data on the copy's node. It searches all apps, so
+	// it is called last.
 	neededByApp func() bool
 }
 

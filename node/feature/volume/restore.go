@@ -25,7 +25,8 @@ import (
 
 // RestoreRequest selects volumes and the state to restore.
 type RestoreRequest struct {
-	// Volume is APP/NAME, or APP for all its volumes that have backups. All selects every volume whose data is missing instead.
+	// Volume is APP/NAME, or APP for all its volumes that have backups. All selects every volume whose data is
+	// missing instead.
 	Volume string `json:"volume,omitempty"`
 	All    bool   `json:"all,omitempty"`
 	// From is a backup target. For a plain volume, the default is the one that receives its backups.
@@ -85,7 +86,8 @@ var Restore = op.Op[RestoreRequest, []Restored]{
 		case r.All == (r.Volume != ""):
 			return api.Invalidf("specify either a volume or --all")
 		case r.Snapshot != "" && (!strings.Contains(r.Volume, "/") || !r.At.IsZero() || r.From+r.Key != ""):
-			return api.Invalidf("--snapshot requires a single volume, and cannot be combined with --at, --from or --key")
+			return api.Invalidf("--snapshot requires a single volume, " +
+				"and cannot be combined with --at, --from or --key")
 		case r.Deleted && (!strings.Contains(r.Volume, "/") || r.Key == ""):
 			return api.Invalidf("--deleted requires --key and a single volume, as APP/VOLUME")
 		case r.As != "" && !strings.Contains(r.Volume, "/"):
@@ -239,7 +241,8 @@ func (x *restore) run(ctx context.Context) (err error) {
 		if err := x.sharedPath(x.to.ID, p.Place, x.together...); err != nil && x.As == "" {
 			return err
 		}
-		if !p.missing || x.As != "" || p.source.Disk != "" { // a damaged backup must not even stop a service or create a volume
+		// A damaged backup must not even stop a service or create a volume.
+		if !p.missing || x.As != "" || p.source.Disk != "" {
 			if err := x.files.prepare(ctx, p.source); err != nil {
 				return err
 			}
@@ -283,7 +286,8 @@ func (x *restore) survey(ctx context.Context) error {
 		}
 		p.missing = n.Lost() || err != nil && api.Classify(err).Kind == api.KindNotFound
 		backedUp := p.Protection.Backup.To != ""
-		if err == nil && (backedUp || x.All && p.Path != "") { // a service waits on its new node for a missing directory
+		// A service waits on its new node for a missing directory.
+		if err == nil && (backedUp || x.All && p.Path != "") {
 			var exists bool
 			exists, err = transfer.On(x.Host, n.ID).Exists(ctx, p.Place)
 			p.missing = err == nil && !exists
@@ -338,9 +342,10 @@ func (x *restore) chooseNode() (err error) {
 func (x *restore) copy(ctx context.Context) error {
 	p := x.parts[0]
 	p.source.Options.File = false // a single file goes into the volume's directory
-	name, err := x.newVolume(ctx, x.to.ID, p.App, x.As, func(ctx context.Context, into transfer.Place) (*transfer.Staged, error) {
+	stage := func(ctx context.Context, into transfer.Place) (*transfer.Staged, error) {
 		return x.files.stage(ctx, p.source, into)
-	})
+	}
+	name, err := x.newVolume(ctx, x.to.ID, p.App, x.As, stage)
 	if err == nil {
 		x.done = append(x.done, Restored{Volume: name, Node: x.to.Name, Time: x.files.time(p.source)})
 	}
@@ -428,13 +433,17 @@ func (x *restore) replace(ctx context.Context) error {
 			return err
 		}
 		if n, err := x.Cluster.Node(nodes[0]); err == nil { // it may only be cut off from the masters
-			op.Report(ctx, op.Progress{Text: fmt.Sprintf("%s is lost: until it returns, it may still run the services on its old copy of %s", n.Name, p.Ref())})
+			text := fmt.Sprintf("%s is lost: until it returns, it may still run the services on its old copy of %s",
+				n.Name, p.Ref())
+			op.Report(ctx, op.Progress{Text: text})
 		}
 		missing = append(missing, p.Data)
 	}
 	staged := make([]*transfer.Staged, len(x.parts))
 	for i, p := range x.parts {
-		contains := func(o *restorePart) bool { return o.Place.Path != p.Place.Path && within(p.Place.Path, o.Place.Path) }
+		contains := func(o *restorePart) bool {
+			return o.Place.Path != p.Place.Path && within(p.Place.Path, o.Place.Path)
+		}
 		same := func(o *restorePart) bool { return o.Place.String() == p.Place.String() }
 		if slices.ContainsFunc(x.parts, contains) || slices.ContainsFunc(x.parts[:i], same) {
 			continue
@@ -458,7 +467,8 @@ func (x *restore) replace(ctx context.Context) error {
 		x.done = append(x.done, done)
 		x.Event(workload.Event{
 			Kind: "VolumeRestored", Node: x.to.Name, App: p.App,
-			Message: fmt.Sprintf("app %s: restored volume %s from its backup of %s", p.App, p.Name, done.Time.Format(time.RFC3339)),
+			Message: fmt.Sprintf("app %s: restored volume %s from its backup of %s",
+				p.App, p.Name, done.Time.Format(time.RFC3339)),
 		})
 	}
 	if len(missing) == 0 {
@@ -470,11 +480,15 @@ func (x *restore) replace(ctx context.Context) error {
 func restoreCommand() op.Command {
 	return op.Command{
 		Path: "volume restore", Args: "[VOLUME]", Usage: "restore volumes from their backups or their history",
-		Help: "VOLUME is APP/VOLUME, or an app for all its volumes that have backups. The services stop meanwhile, and the previous " +
-			"contents are kept until you run `piccolo volume rm --old`. Data that was on a lost or removed node is restored on " +
-			"another one. --all restores only such data, so it is safe to repeat. Without --key, a protected volume is restored " +
-			"from its history, together with the other volumes on its disk, and its previous state is kept as a snapshot. " +
-			"The old copy of an anonymous volume, as `piccolo volume ls` names it, goes back to its service without any option.",
+		Help: "VOLUME is APP/VOLUME, or an app for all its volumes that have backups. " +
+			"The services stop meanwhile, " +
+			"and the previous contents are kept until you run `piccolo volume rm --old`. " +
+			"Data that was on a lost or removed node is restored on another one. " +
+			"--all restores only such data, so it is safe to repeat. " +
+			"Without --key, a protected volume is restored from its history, " +
+			"together with the other volumes on its disk, and its previous state is kept as a snapshot. " +
+			"The old copy of an anonymous volume, as `piccolo volume ls` names it, " +
+			"goes back to its service without any option.",
 		Examples: []string{
 			"piccolo volume restore shop/pgdata --key recovery.key",
 			"piccolo volume restore shop/pgdata --from nas --key recovery.key --at 2026-05-17 --as old",
@@ -501,7 +515,16 @@ type restoreFlags struct {
 }
 
 func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, err error) {
-	r := RestoreRequest{Volume: f.Volume, All: f.All, From: f.From, Snapshot: f.Snapshot, Deleted: f.Deleted, As: f.As, Node: f.Node, TrustOldKeys: f.TrustOldKeys}
+	r := RestoreRequest{
+		Volume:       f.Volume,
+		All:          f.All,
+		From:         f.From,
+		Snapshot:     f.Snapshot,
+		Deleted:      f.Deleted,
+		As:           f.As,
+		Node:         f.Node,
+		TrustOldKeys: f.TrustOldKeys,
+	}
 	if r.At, err = backup.ParseTime(f.At, time.Now()); err != nil {
 		return out, err
 	}
@@ -511,7 +534,9 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 		}
 	}
 	if err = Restore.Check(r); err == nil && !r.All && r.As == "" {
-		err = op.TerminalOf(ctx).Confirm("Stop the services of " + withDisk(ctx, c, r.Volume) + " and replace the data with an earlier state?")
+		question := "Stop the services of " + withDisk(ctx, c, r.Volume) +
+			" and replace the data with an earlier state?"
+		err = op.TerminalOf(ctx).Confirm(question)
 	}
 	if err != nil {
 		return out, err

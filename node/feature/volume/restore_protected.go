@@ -18,7 +18,9 @@ import (
 )
 
 // restoreProtected restores volumes that have copies, one disk at a time.
-func (s *server) restoreProtected(ctx context.Context, r RestoreRequest, volumes []place.Volume) (out []Restored, _ error) {
+func (s *server) restoreProtected(
+	ctx context.Context, r RestoreRequest, volumes []place.Volume,
+) (out []Restored, _ error) {
 	var failures []error
 	for len(volumes) > 0 {
 		x := &diskRestore{server: s, RestoreRequest: r, volume: volumes[0]}
@@ -191,7 +193,8 @@ func (x *diskRestore) destination() (string, error) {
 	}
 	n, err := x.Cluster.Node(x.Node)
 	if err == nil && !slices.Contains(candidates, n.ID) {
-		err = api.Conflictf("its services cannot use node %s", n.Name).WithHint("omit --node, and use `piccolo volume move` afterward")
+		err = api.Conflictf("its services cannot use node %s", n.Name).
+			WithHint("omit --node, and use `piccolo volume move` afterward")
 	}
 	return n.ID, err
 }
@@ -208,9 +211,10 @@ func (x *diskRestore) copyFiles(ctx context.Context, src history.Source, node st
 			x.replaced = append(x.replaced, v)
 		}
 	}
-	return x.deliver(ctx, node, done, func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error) {
+	stage := func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error) {
 		return x.stageImage(ctx, image, volume, node, into, x.options(volume))
-	})
+	}
+	return x.deliver(ctx, node, done, stage)
 }
 
 // copyArchives restores the archives that the volumes of the disk had as plain ones.
@@ -226,7 +230,8 @@ func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done *
 			if err != nil || x.As != "" { // no service mounts it
 				continue
 			}
-			if b, err = x.backups.Find(ctx, other.Data, x.archive.Wanted); err != nil && api.Classify(err).Kind == api.KindNotFound {
+			b, err = x.backups.Find(ctx, other.Data, x.archive.Wanted)
+			if err != nil && api.Classify(err).Kind == api.KindNotFound {
 				continue
 			} else if err != nil {
 				return err
@@ -250,9 +255,10 @@ func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done *
 		x.replaced = append(x.replaced, v)
 	}
 	done.Time = x.archive.Time
-	return x.deliver(ctx, to.ID, done, func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error) {
+	stage := func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error) {
 		return files.stage(ctx, archives[volume], into)
-	})
+	}
+	return x.deliver(ctx, to.ID, done, stage)
 }
 
 // options lets the files fill a disk, which may be smaller than the reserve that a node needs.
@@ -271,16 +277,18 @@ func (x *diskRestore) deliver(ctx context.Context, node string, done *Restored,
 	stage func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error),
 ) (err error) {
 	if x.As != "" {
-		done.Volume, err = x.newVolume(ctx, node, x.disk.App, x.As, func(ctx context.Context, into transfer.Place) (*transfer.Staged, error) {
+		stageVolume := func(ctx context.Context, into transfer.Place) (*transfer.Staged, error) {
 			return stage(ctx, x.volume.Name, into)
-		})
+		}
+		done.Volume, err = x.newVolume(ctx, node, x.disk.App, x.As, stageVolume)
 		return err
 	}
 	done.Snapshot, err = x.replaceFiles(ctx, x.disk, x.replaced, "restore", stage)
 	return err
 }
 
-// replaceFiles replaces volumes on a mounted disk with what stage extracts, and returns the snapshot of the state before.
+// replaceFiles replaces volumes on a mounted disk with what stage extracts, and returns the snapshot
+// of the state before.
 func (s *server) replaceFiles(ctx context.Context, d disk.Record, volumes []disk.Volume, kind string,
 	stage func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error),
 ) (kept string, err error) {
@@ -357,7 +365,8 @@ func (s *server) exportProtected(ctx context.Context, v place.Volume, r ExportRe
 		return transfer.On(s.Host, d.Writer).Export(hold.Context(), mounted(d, on), r.To)
 	default:
 		if src, err = s.history.Current(ctx, d); err != nil {
-			err = api.Classify(backup.Explain(err, "cannot export %s", v.Ref())).WithHint("use --stop to read its files directly")
+			err = api.Classify(backup.Explain(err, "cannot export %s", v.Ref())).
+				WithHint("use --stop to read its files directly")
 		}
 	}
 	if err != nil {

@@ -63,7 +63,9 @@ func (u *unpacker) time(b *backup.Source) time.Time {
 }
 
 // stage extracts a backup beside a place. That of a disk must have been prepared.
-func (u *unpacker) stage(ctx context.Context, b *backup.Source, into transfer.Place) (staged *transfer.Staged, err error) {
+func (u *unpacker) stage(
+	ctx context.Context, b *backup.Source, into transfer.Place,
+) (staged *transfer.Staged, err error) {
 	if b.Disk != "" {
 		return u.s.stageImage(ctx, u.images[b.Name], b.Volume.Name, u.to.ID, into, b.Options)
 	}
@@ -77,7 +79,9 @@ func (u *unpacker) stage(ctx context.Context, b *backup.Source, into transfer.Pl
 }
 
 // stageImage extracts a volume of an image on the same node.
-func (s *server) stageImage(ctx context.Context, image *history.Image, volume, node string, into transfer.Place, o transfer.Options) (*transfer.Staged, error) {
+func (s *server) stageImage(
+	ctx context.Context, image *history.Image, volume, node string, into transfer.Place, o transfer.Options,
+) (*transfer.Staged, error) {
 	r, w := io.Pipe()
 	defer r.Close()
 	go func() { _ = w.CloseWithError(transfer.On(s.Host, node).ExportWithRecord(ctx, image.Place(volume), w)) }()
@@ -86,7 +90,9 @@ func (s *server) stageImage(ctx context.Context, image *history.Image, volume, n
 
 // checkRoom returns an error if the disk of a place is known to lack the space. A place that cannot be measured in time
 // passes, because damage may be the reason for its restore.
-func (u *unpacker) checkRoom(ctx context.Context, p transfer.Place, where string, need transfer.Space, reserve int64) error {
+func (u *unpacker) checkRoom(
+	ctx context.Context, p transfer.Place, where string, need transfer.Space, reserve int64,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, measureTime)
 	defer cancel()
 	there, err := transfer.On(u.s.Host, u.to.ID).Stat(ctx, p)

@@ -98,18 +98,22 @@ func (s *server) find(p auth.Principal, ref string) (place.Volume, error) {
 	return v, s.places.Allow(p, v.Data)
 }
 
-// findAny is like find, but also returns a volume that no service mounts. Only an administrator may access that, because
-// its app may have had host access.
+// findAny is like find, but also returns a volume that no service mounts. Only an administrator may access that,
+// because its app may have had host access.
 func (s *server) findAny(p auth.Principal, ref string) (place.Volume, error) {
 	copies := s.copiesOf(ref)
 	if _, err := s.places.Find(ref); err == nil || len(copies) == 0 {
 		return s.find(p, ref)
 	}
 	if !isAdmin(p) {
-		return place.Volume{}, fmt.Errorf("%w: only an administrator may access a volume that no service mounts", auth.ErrDenied)
+		return place.Volume{}, fmt.Errorf("%w: only an administrator may access a volume that no service mounts",
+			auth.ErrDenied)
 	}
 	c := copies[0]
-	v := place.Volume{Data: workload.Data{Key: c.key, App: c.App, Name: cmp.Or(c.Volume, c.Name), Volume: c.place.Volume}, Place: c.place}
+	v := place.Volume{
+		Data:  workload.Data{Key: c.key, App: c.App, Name: cmp.Or(c.Volume, c.Name), Volume: c.place.Volume},
+		Place: c.place,
+	}
 	if r, key, ok := s.diskOf(ref); ok {
 		v.Key = key
 		v.Protection.Copies = &r.Settings.Copies

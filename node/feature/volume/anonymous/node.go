@@ -235,8 +235,9 @@ func (k *keeper) prune(ctx context.Context) runner.Anonymous {
 	return slices.DeleteFunc(list, func(v runner.AnonymousVolume) bool { return dirs[v.Name] == "" })
 }
 
-// surplus returns the old copies to delete. Each path of a slot keeps its newest and, of the others, the largest, because
-// repeated failovers leave nearly empty ones. Of two equal ones, it keeps the older. Unless all can be measured, all stay.
+// surplus returns the old copies to delete. Each path of a slot keeps its newest and, of the others, the largest,
+// because repeated failovers leave nearly empty ones. Of two equal ones, it keeps the older. Unless all can be
+// measured, all stay.
 func surplus(old runner.Anonymous, measure func(runner.AnonymousVolume) (int64, error)) (doomed runner.Anonymous) {
 	paths := map[[2]string]runner.Anonymous{}
 	for _, v := range old {

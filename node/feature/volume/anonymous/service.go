@@ -89,8 +89,8 @@ func (s *Service) Find(ref string) (Volume, bool) {
 	return Volume{}, false
 }
 
-// obstacle returns why the anonymous volumes of a service cannot be enclosed in the data of a mount, or "". Instances that
-// had separate files would share them.
+// obstacle returns why the anonymous volumes of a service cannot be enclosed in the data of a mount, or "". Instances
+// that had separate files would share them.
 func (s *Service) obstacle(app workload.App, service workload.Service, m workload.Mount) string {
 	writes := func(o workload.Mount) bool { return o.Source == m.Source && o.HoldsData() && !o.ReadOnly }
 	for _, other := range app.Services {
@@ -155,7 +155,8 @@ func (s *Service) alerts() (list []workload.Alert) {
 				}
 				service := *app.Service(i.Service)
 				above, _ := service.Spec.DataAbove(target)
-				if above.Target == target || i.State == workload.StateLost { // it is not mounted, or has an alert already
+				// It is not mounted, or has an alert already.
+				if above.Target == target || i.State == workload.StateLost {
 					continue
 				}
 				why := s.obstacle(app, service, above)
@@ -172,7 +173,8 @@ func (s *Service) alerts() (list []workload.Alert) {
 				}
 				list = append(list, workload.Alert{
 					ID: id, Kind: "VolumeUnprotected", App: app.Name, Severity: workload.SeverityWarning, Hint: hint,
-					Message: fmt.Sprintf("service %s/%s keeps %s in an anonymous volume, which the protection of %s does not cover: %s",
+					Message: fmt.Sprintf("service %s/%s keeps %s in an anonymous volume, "+
+						"which the protection of %s does not cover: %s",
 						app.Name, i.Service, target, above.Target, why),
 				})
 			}

@@ -50,9 +50,11 @@ func (s *Service) destination(ctx context.Context, g group, r Record) (string, e
 }
 
 // Move makes another node the writer of a disk, and returns that node. The services keep running until it has a current
-// copy. ref may be empty to choose a node. If ctx ends first, the move is called off. Once the node is prepared, Move calls
-// around, which must call its argument to move the disk.
-func (s *Service) Move(ctx context.Context, r Record, ref string, around func(topology.Node, func() error) error) (to topology.Node, err error) {
+// copy. ref may be empty to choose a node. If ctx ends first, the move is called off. Once the node is prepared, Move
+// calls around, which must call its argument to move the disk.
+func (s *Service) Move(
+	ctx context.Context, r Record, ref string, around func(topology.Node, func() error) error,
+) (to topology.Node, err error) {
 	g, err := s.groupOf(r)
 	if err == nil && ref == "" {
 		ref, err = s.destination(ctx, g, r)
@@ -68,7 +70,8 @@ func (s *Service) Move(ctx context.Context, r Record, ref string, around func(to
 	case restarting != nil:
 		err = restarting
 	case info.State != stateProtected && info.State != stateUnprotected:
-		err = api.Conflictf("volume %s cannot move while it is %s", r.label(), info.State).WithHint("run `piccolo volume show %s`", r.label())
+		err = api.Conflictf("volume %s cannot move while it is %s", r.label(), info.State).
+			WithHint("run `piccolo volume show %s`", r.label())
 	case !slices.Contains(s.candidates(g), to.ID):
 		err = api.Conflictf("node %s cannot run the services of volume %s", to.Name, r.label()).
 			WithHint("the node must be Ready and satisfy the services' pin, constraints, platform and reservations")
@@ -118,7 +121,8 @@ func (s *Service) followMove(ctx context.Context, id string, to topology.Node) e
 			if err := s.places.Restarting(to.ID); err != nil {
 				return api.Unavailablef("the move was called off: %w", err)
 			}
-			return api.Unavailablef("the move was called off, because node %s was lost or another change interfered", to.Name)
+			return api.Unavailablef("the move was called off, because node %s was lost or another change interfered",
+				to.Name)
 		case status.Problem != "":
 			return api.Unavailablef("cannot move to %s: %s", to.Name, status.Problem)
 		case !r.Stopping && i >= 0:
@@ -138,7 +142,8 @@ type Takeover struct {
 	// Node is the name of the new writer, and Writer that of the old one.
 	Node   string `json:"node"`
 	Writer string `json:"writer"`
-	// Written is the time of the last write that the copy has, by the old writer's clock. It is absent if it is unknown.
+	// Written is the time of the last write that the copy has, by the old writer's clock. It is absent
+	// if it is unknown.
 	Written time.Time `json:"written,omitzero"`
 }
 

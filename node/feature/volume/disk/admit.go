@@ -19,7 +19,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// admitTimeout limits the questions to the nodes during a deploy. What takes longer is checked before the service stops.
+// admitTimeout limits the questions to the nodes during a deploy. What takes longer is checked before
+// the service stops.
 const admitTimeout = 8 * time.Second
 
 // maxOwnDisks limits the disks of an app whose user is limited to some apps.
@@ -48,7 +49,8 @@ func (s *Service) admit(app workload.App) error {
 	added := newDisks(all)
 	used := len(s.promised(pending))
 	if added > 0 && used+added > maxDisks {
-		return api.Conflictf("too many protected volumes: app %s needs %d new disks, and %d of the cluster's %d are in use", app.Name, added, used, maxDisks).
+		return api.Conflictf("too many protected volumes: "+
+			"app %s needs %d new disks, and %d of the cluster's %d are in use", app.Name, added, used, maxDisks).
 			WithHint("remove copies from some volumes, or delete unused ones with `piccolo volume rm`")
 	}
 	for _, g := range all {
@@ -118,7 +120,8 @@ func newDisks(all []group) int {
 func (s *Service) quota(app workload.App) error {
 	own := slices.DeleteFunc(s.All(), func(r Record) bool { return r.App != app.Name })
 	if added := newDisks(groups(app, own)); added > 0 && len(own)+added > maxOwnDisks {
-		return fmt.Errorf("app %s would have %d disks of protected volumes, including unused ones, and the limit is %d", app.Name, len(own)+added, maxOwnDisks)
+		return fmt.Errorf("app %s would have %d disks of protected volumes, including unused ones, and the limit is %d",
+			app.Name, len(own)+added, maxOwnDisks)
 	}
 	return nil
 }
@@ -147,7 +150,8 @@ func (g group) tied() error {
 		}
 		for _, service := range d.Services {
 			if slices.Contains(g.services, service) && (d.Volume != "" || g.app.Service(service).Placement.Node != "") {
-				return api.Invalidf("volume %s has copies, but service %s also writes to %s, which stays on one node", g.label(), service, d.Source()).
+				return api.Invalidf("volume %s has copies, but service %s also writes to %s, which stays on one node",
+					g.label(), service, d.Source()).
 					WithHint("give both the same copies, or declare the second as a floating volume")
 			}
 		}
@@ -167,8 +171,8 @@ func (s *Service) shared(g group) error {
 	return nil
 }
 
-// prepare returns the record that a group needs, or why the cluster cannot provide it. It changes nothing. It calls nodes
-// only if the disk must gain volumes or grow.
+// prepare returns the record that a group needs, or why the cluster cannot provide it. It changes nothing. It calls
+// nodes only if the disk must gain volumes or grow.
 func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 	settings, maxLoss := g.settings()
 	r := Record{Record: state.Record{ID: newID(), App: g.app.Name}}
@@ -179,13 +183,16 @@ func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 	shrinks := newQuota && settings.Quota+sizeUnit <= r.Size
 	switch {
 	case len(g.disks) > 1:
-		return r, api.Conflictf("volumes %s and %s are on separate disks, so one service cannot use both", r.label(), g.disks[1].label()).
+		return r, api.Conflictf("volumes %s and %s are on separate disks, so one service cannot use both",
+			r.label(), g.disks[1].label()).
 			WithHint("remove copies from one of them and deploy, then add it to the other service")
 	case r.App != g.app.Name:
 		return r, api.Conflictf("volume %s is a protected volume of another app", g.label())
 	case shrinks && len(g.data) >= len(r.Volumes):
-		return r, api.Invalidf("volume %s cannot shrink from %s to %s", g.label(), op.Bytes(r.Size), op.Bytes(settings.Quota)).
-			WithHint("remove copies and deploy, then add them again with the smaller size; the history stays with the old disk")
+		return r, api.Invalidf("volume %s cannot shrink from %s to %s",
+			g.label(), op.Bytes(r.Size), op.Bytes(settings.Quota)).
+			WithHint("remove copies and deploy, then add them again with the smaller size; " +
+				"the history stays with the old disk")
 	case len(g.disks) == 0 && len(s.records.All()) >= maxDisks:
 		return r, api.Conflictf("too many protected volumes: the limit is %d", maxDisks)
 	}
@@ -194,7 +201,8 @@ func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 		return r, err
 	}
 	if origin != "" && r.Writer != "" && origin != r.Writer {
-		return r, api.Conflictf("the new volumes of %s are on %s, but its disk is on %s", g.label(), s.nameOf(origin), s.nameOf(r.Writer)).
+		return r, api.Conflictf("the new volumes of %s are on %s, but its disk is on %s",
+			g.label(), s.nameOf(origin), s.nameOf(r.Writer)).
 			WithHint("run `piccolo volume move %s %s` first", r.label(), s.nameOf(origin))
 	}
 	next := r
@@ -255,7 +263,8 @@ func (s *Service) survey(ctx context.Context, g group) (origin string, data tran
 func (s *Service) enclosing(g group) string {
 	for _, i := range s.h.Status().Placed(g.app.Name) {
 		belongs := func(target string) bool { return g.app.ProtectsPath(i.Service, target) }
-		if i.State != workload.StateLost && slices.Contains(g.services, i.Service) && slices.ContainsFunc(i.Anonymous, belongs) {
+		inGroup := i.State != workload.StateLost && slices.Contains(g.services, i.Service)
+		if inGroup && slices.ContainsFunc(i.Anonymous, belongs) {
 			return i.Node
 		}
 	}
@@ -269,7 +278,8 @@ func (s *Service) origin(app workload.App, d workload.Data) (string, error) {
 			_, had := left.Volumes[d.Volume]
 			slot := func(name string) bool { return slices.Contains(left.Slots, workload.SlotName(d.App, name, "1")) }
 			if had || d.Path != "" && slices.ContainsFunc(d.Services, slot) {
-				return "", api.Conflictf("volume %s/%s was on node %s, which has been removed", d.App, d.Name, left.Name).
+				return "", api.Conflictf("volume %s/%s was on node %s, which has been removed",
+					d.App, d.Name, left.Name).
 					WithHint("bring the node back or restore the volume before you add copies")
 			}
 		}
@@ -300,7 +310,8 @@ func (s *Service) measure(ctx context.Context, app workload.App, d workload.Data
 		return u, api.Invalidf("%s is a single file, but only a directory can have copies", d.Path).
 			WithHint("mount its directory instead")
 	case !u.Exists && len(u.Kept) > 0:
-		return u, api.Conflictf("node %s has only an old copy of volume %s/%s, in %s", s.nameOf(node), d.App, d.Name, u.Kept[len(u.Kept)-1]).
+		return u, api.Conflictf("node %s has only an old copy of volume %s/%s, in %s",
+			s.nameOf(node), d.App, d.Name, u.Kept[len(u.Kept)-1]).
 			WithHint("to start empty, delete it with `piccolo volume rm`; to use it, rename it to %s", u.Path)
 	case !u.Exists && d.Path != "" && len(s.places.Nodes(d)) > 0:
 		return u, api.Conflictf("node %s does not have %s", s.nameOf(node), d.Path).
@@ -325,7 +336,8 @@ func (s *Service) choose(ctx context.Context, g group, r *Record, origin string)
 	}
 	if origin == "" {
 		r.Writer = nodes[0]
-	} else if order := s.candidates(g); len(order) > 0 && order[0] != origin && (s.critical(origin) || s.critical(order[0])) {
+	} else if order := s.candidates(g); len(order) > 0 && order[0] != origin &&
+		(s.critical(origin) || s.critical(order[0])) {
 		if slices.Contains(nodes, order[0]) && s.enclosing(g) == "" {
 			r.Target = order[0] // the writer moves once the data has been copied
 		}
@@ -371,7 +383,8 @@ func (s *Service) spares(ctx context.Context, g group, r Record, n int) (found [
 	}
 	few := api.Conflictf("volume %s needs %d nodes that can run %s, but too few are available",
 		g.label(), 1+r.Settings.Copies, strings.Join(g.services, ", ")).
-		WithHint("add a node or lower copies; each node must be Ready and satisfy the pin, constraints, devices and reservations")
+		WithHint("add a node or lower copies; each node must be Ready and satisfy the pin, constraints, " +
+			"devices and reservations")
 	if cause, ok := errors.AsType[*api.Error](err); ok {
 		few.Hint = cmp.Or(cause.Hint, few.Hint)
 	}

@@ -16,8 +16,8 @@ func (g group) needs(k workload.KeptPath) bool {
 	return !service.Placement.Floating && slices.Contains(service.Spec.WrittenPaths(), k.Path)
 }
 
-// anchor returns the Ready node that a disk must return to, or "". A service that also writes to a plain host path cannot
-// follow its disk, so it is down until then.
+// anchor returns the Ready node that a disk must return to, or "". A service that also writes to a plain host path
+// cannot follow its disk, so it is down until then.
 func (s *Service) anchor(g group, r Record) string {
 	paths := s.h.Status().Paths()
 	if slices.ContainsFunc(paths[r.Writer].Paths, g.needs) {

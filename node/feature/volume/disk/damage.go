@@ -28,14 +28,20 @@ func damageOf(r Record, id, name string, status state.Status) (list []workload.A
 		add(workload.SeverityWarning, "-card", card+"; the current data is intact",
 			fmt.Sprintf("replace that card; `piccolo volume show %s` lists the history that is left", r.label()))
 	case state.Repairing:
-		add(workload.SeverityError, "-card", card+", which is not repaired yet", "keep the volume's other nodes running, then replace that card")
+		add(workload.SeverityError, "-card", card+", which is not repaired yet",
+			"keep the volume's other nodes running, then replace that card")
 	case state.Lost:
-		add(workload.SeverityError, "-card", card+", and no node had the right data",
-			fmt.Sprintf("check the app's data, restore it with `piccolo volume restore %s` if necessary, and replace that card", r.label()))
+		hint := fmt.Sprintf("check the app's data, restore it with `piccolo volume restore %s` if necessary, "+
+			"and replace that card", r.label())
+		add(workload.SeverityError, "-card", card+", and no node had the right data", hint)
 	}
 	if status.Differed != "" {
-		add(workload.SeverityError, "", fmt.Sprintf("the copy of volume %s on %s differed from its writer, and either card may be failing", r.label(), name),
-			fmt.Sprintf("check the app's data; snapshot %[2]s has the copy's version until you run `piccolo volume snapshot %[1]s %[2]s --rm`", r.label(), status.Differed))
+		hint := fmt.Sprintf("check the app's data; "+
+			"snapshot %[2]s has the copy's version until you run `piccolo volume snapshot %[1]s %[2]s --rm`",
+			r.label(), status.Differed)
+		message := fmt.Sprintf("the copy of volume %s on %s differed from its writer, and either card may be failing",
+			r.label(), name)
+		add(workload.SeverityError, "", message, hint)
 	}
 	return list
 }

@@ -21,7 +21,8 @@ func isTemporary(err error) bool {
 
 // reattaching marks the error of a call to a node as temporary if the node is between two sessions.
 func (s *Service) reattaching(id string, err error) error {
-	if n, unknown := s.h.Cluster.Node(id); errors.Is(err, sessions.ErrNotAttached) && unknown == nil && (!n.Lost() || master.Expected(n, s.h.Now())) {
+	n, unknown := s.h.Cluster.Node(id)
+	if errors.Is(err, sessions.ErrNotAttached) && unknown == nil && (!n.Lost() || master.Expected(n, s.h.Now())) {
 		return temporary{err}
 	}
 	return err
@@ -29,5 +30,7 @@ func (s *Service) reattaching(id string, err error) error {
 
 // expects reports whether any of the matching nodes is expected.
 func (s *Service) expects(match func(id string) bool) bool {
-	return slices.ContainsFunc(s.h.Cluster.Nodes(), func(n topology.Node) bool { return match(n.ID) && master.Expected(n, s.h.Now()) })
+	return slices.ContainsFunc(s.h.Cluster.Nodes(), func(n topology.Node) bool {
+		return match(n.ID) && master.Expected(n, s.h.Now())
+	})
 }

@@ -9,7 +9,8 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 )
 
-// filesPercent is the share of a disk's inodes that existing data may take. ext4 reserves a few, and rounds their number.
+// filesPercent is the share of a disk's inodes that existing data may take. ext4 reserves a few, and
+// rounds their number.
 const filesPercent = 95
 
 // diskShare returns how much of a disk's size some data uses up, by its blocks or by its inodes.

@@ -68,7 +68,8 @@ func (s *Service) Expected(app workload.App) (disks []loss.Disk) {
 			if len(nodes) <= settings.Copies { // the deploy is refused
 				continue
 			}
-			d.Writer, d.Copies = nodes[0], nodes[1:1+settings.Copies]
+			d.Writer = nodes[0]
+			d.Copies = nodes[1 : 1+settings.Copies]
 			d.Successors = d.Copies
 		}
 		d.Mirrored = settings.Copies > 0
@@ -102,8 +103,8 @@ func (s *Service) expectedNodes(g group) (nodes []string) {
 	return nodes
 }
 
-// Confirm keeps the state protected only if the forecast says that each volume of the app's disk follows its services to
-// another node.
+// Confirm keeps the state protected only if the forecast says that each volume of the app's disk follows its services
+// to another node.
 func (d *DiskInfo) Confirm(app string, risks map[string]loss.DataRisk) {
 	for _, name := range d.Volumes {
 		risk := risks[app+"/"+name]
@@ -112,9 +113,11 @@ func (d *DiskInfo) Confirm(app string, risks map[string]loss.DataRisk) {
 		}
 		d.State = stateUnprotected
 		d.Cause = risk.Cause
-		d.Problem, d.Hint = risk.Reason, risk.Remedy.Text
+		d.Problem = risk.Reason
+		d.Hint = risk.Remedy.Text
 		if risk.Cause == "" {
-			d.Problem, d.Hint = "the masters cannot tell whether it would fail over", "run `piccolo forecast`"
+			d.Problem = "the masters cannot tell whether it would fail over"
+			d.Hint = "run `piccolo forecast`"
 		}
 	}
 }

@@ -64,8 +64,8 @@ const (
 // blockedDelay is how long a disk must be blocked before the alert is raised.
 const blockedDelay = 15 * time.Second
 
-// Info describes a disk from the masters' state. It calls any disk with a current copy protected, so a response to a user
-// must also pass [DiskInfo.Confirm].
+// Info describes a disk from the masters' state. It calls any disk with a current copy protected, so a response to a
+// user must also pass [DiskInfo.Confirm].
 func (s *Service) Info(r Record) DiskInfo {
 	f := s.facts(r)
 	info := DiskInfo{Writer: s.nameOf(r.Writer), Copies: []DiskCopy{}, Size: r.Size, MaxLoss: r.MaxLoss}
@@ -172,7 +172,8 @@ func (s *Service) explain(info *DiskInfo, c condition, r Record, f state.Facts) 
 		info.Problem = "its file system has errors, which " + info.Writer + " is repairing"
 	case blockedCorrupt:
 		info.Problem = "its file system has errors: " + info.Problem
-		info.Hint = fmt.Sprintf("go back with `piccolo volume restore %s --at TIME`, or accept a loss of files with `piccolo volume repair %[1]s`", r.label())
+		info.Hint = fmt.Sprintf("go back with `piccolo volume restore %s --at TIME`, "+
+			"or accept a loss of files with `piccolo volume repair %[1]s`", r.label())
 	case blockedCannotMount:
 		info.Hint = "run `ssh " + info.Writer + " sudo journalctl --namespace +piccolo -u piccolo -u piccolo-disk`"
 	case unprotectedWithoutCopy:
@@ -264,17 +265,21 @@ func (s *Service) warnings() (list []workload.Alert) {
 			list = append(list, alert("VolumeProblem", workload.SeverityWarning, r.App, r.ID, message, show))
 		}
 		for _, id := range writer.Damaged {
-			message := fmt.Sprintf("the images of volume %s on %s and %s differ", r.label(), s.nameOf(r.Writer), s.nameOf(id))
+			message := fmt.Sprintf("the images of volume %s on %s and %s differ",
+				r.label(), s.nameOf(r.Writer), s.nameOf(id))
 			hint := "one of their disks may be failing: check the app's data, and the kernel logs of both nodes"
 			list = append(list, alert("VolumeDamaged", workload.SeverityError, r.App, r.ID+"-"+id, message, hint))
 		}
 		if writer.NearlyFull {
 			message := fmt.Sprintf("volume %s uses more than 80%% of its %s", r.label(), op.Bytes(r.Size))
 			hint := "delete files or raise size; without size, the volume grows when all its nodes have room"
-			kind, severity := "VolumeNearlyFull", workload.SeverityWarning
+			kind := "VolumeNearlyFull"
+			severity := workload.SeverityWarning
 			if writer.Full {
-				kind, severity = "VolumeFull", workload.SeverityError
-				message = fmt.Sprintf("volume %s is full: it has used up the blocks or inodes of its %s", r.label(), op.Bytes(r.Size))
+				kind = "VolumeFull"
+				severity = workload.SeverityError
+				message = fmt.Sprintf("volume %s is full: it has used up the blocks or inodes of its %s",
+					r.label(), op.Bytes(r.Size))
 			}
 			list = append(list, alert(kind, severity, r.App, r.ID, message, hint))
 		}
@@ -304,7 +309,8 @@ func (s *Service) announce(old, r Record) {
 	case r.Epoch != old.Epoch && r.Writer == old.Writer:
 		event("VolumeTakenOver", r.Writer, "continues on %s without waiting for its other nodes", s.nameOf(r.Writer))
 	case r.Epoch != old.Epoch && r.Forked == r.Epoch:
-		event("VolumeTakenOver", r.Writer, "is now written on %s; writes that only %s had are kept there as a stale snapshot",
+		event("VolumeTakenOver", r.Writer, "is now written on %s; "+
+			"writes that only %s had are kept there as a stale snapshot",
 			s.nameOf(r.Writer), s.nameOf(old.Writer))
 	case r.Epoch != old.Epoch:
 		event("VolumeMoved", r.Writer, "is now written on %s instead of %s", s.nameOf(r.Writer), s.nameOf(old.Writer))
@@ -315,12 +321,14 @@ func (s *Service) announce(old, r Record) {
 			if was, _ := old.Copy(c.Node); c.Current && !was.Current {
 				event("VolumeCopy", c.Node, "has a current copy on %s", s.nameOf(c.Node))
 			} else if was.Node != "" && c.Released > was.Released {
-				event("VolumeCopy", c.Node, "continues without its copy on %s, which has failed or does not respond", s.nameOf(c.Node))
+				event("VolumeCopy", c.Node, "continues without its copy on %s, which has failed or does not respond",
+					s.nameOf(c.Node))
 			}
 		}
 		for _, id := range r.Former {
 			if !slices.Contains(old.Former, id) {
-				event("VolumeCopy", id, "no longer needs its copy on %s, which keeps its part of the history for a week", s.nameOf(id))
+				event("VolumeCopy", id, "no longer needs its copy on %s, "+
+					"which keeps its part of the history for a week", s.nameOf(id))
 			}
 		}
 	}

@@ -311,12 +311,14 @@ func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
 			return err
 		}
 		v.Stage = Leaving
-		v.Origin, v.From = "", ""
+		v.Origin = ""
+		v.From = ""
 	case v.Stage == Settled && v.Origin != "":
 		if err := p.setAside(v, app, d); err != nil {
 			return err
 		}
-		v.Origin, v.From = "", ""
+		v.Origin = ""
+		v.From = ""
 	case v.Stage == Leaving && !p.inUse(r, v) && writer.Mounted && writer.Epoch == r.Epoch:
 		done := make(chan error, 1)
 		p.leaving[v.Dir] = done
@@ -362,7 +364,9 @@ func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error
 }
 
 // fromProject creates the plain data of a new project directory, which is then converted like any other.
-func (p *pass) fromProject(ctx context.Context, app workload.App, d workload.Data, node string) (transfer.Usage, error) {
+func (p *pass) fromProject(
+	ctx context.Context, app workload.App, d workload.Data, node string,
+) (transfer.Usage, error) {
 	secret, err := p.h.File(workload.KindSecret, app.FirstContents(d.Path))
 	if err == nil {
 		err = transfer.On(p.h, node).Fill(ctx, d.Path, bytes.NewReader(secret.Content), 0)

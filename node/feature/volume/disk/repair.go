@@ -31,7 +31,8 @@ func serveRepair(n *feature.Node, client *server.Client) {
 // Repair repairs a file system that the writer has not repaired by itself, even if that loses files.
 func (s *Service) Repair(ctx context.Context, r Record) error {
 	if !s.Status(r.Writer, r.ID).Corrupt {
-		return api.Conflictf("the file system of volume %s has no known errors", r.label()).WithHint("run `piccolo volume show %s`", r.label())
+		return api.Conflictf("the file system of volume %s has no known errors", r.label()).
+			WithHint("run `piccolo volume show %s`", r.label())
 	}
 	op.Report(ctx, op.Progress{Text: "running e2fsck"})
 	stream, err := s.h.Open(ctx, r.Writer, repairStream, r.ID)
@@ -48,10 +49,13 @@ func (s *Service) repaired() (list []workload.Alert) {
 	for _, r := range s.All() {
 		for _, id := range r.Nodes() {
 			if status := s.Status(id, r.ID); status.Repaired != "" && !status.Corrupt {
-				message := fmt.Sprintf("the file system of volume %s had errors on %s; snapshot %s has its state before the repair",
+				message := fmt.Sprintf("the file system of volume %s had errors on %s; "+
+					"snapshot %s has its state before the repair",
 					r.label(), s.nameOf(id), status.Repaired)
-				hint := fmt.Sprintf("check the app's data and the node's card, then run `piccolo volume snapshot %s %s --rm`", r.label(), status.Repaired)
-				list = append(list, alert("VolumeRepaired", workload.SeverityWarning, r.App, r.ID+"-"+id+"-"+status.Repaired, message, hint))
+				hint := fmt.Sprintf("check the app's data and the node's card, "+
+					"then run `piccolo volume snapshot %s %s --rm`", r.label(), status.Repaired)
+				alertID := r.ID + "-" + id + "-" + status.Repaired
+				list = append(list, alert("VolumeRepaired", workload.SeverityWarning, r.App, alertID, message, hint))
 			}
 		}
 	}

@@ -58,7 +58,8 @@ func New(h *feature.Host, places *place.Service) *Service {
 	})
 	h.Admit(s.admit)
 	h.Quota(s.quota)
-	const cluster = master.NodesChanged | master.ReportsChanged | master.PlansChanged | master.AppsChanged | master.EpochChanged
+	const cluster = master.NodesChanged | master.ReportsChanged | master.PlansChanged |
+		master.AppsChanged | master.EpochChanged
 	h.Reconcile(s.lead, cluster, s.records)
 	h.Reconcile(s.provision, cluster, s.records, places)
 	h.Alerts(s.repaired)
@@ -119,7 +120,9 @@ func (s *Service) cluster() uint64 { return s.h.Epoch().Known().Number }
 // Replaces reports whether an app's services get a directory of a disk in place of a host path.
 func (s *Service) Replaces(app, path string) bool {
 	converted := func(v Volume) bool { return v.Path == path && v.Stage == Settled && v.Origin == "" }
-	return slices.ContainsFunc(s.All(), func(r Record) bool { return r.App == app && slices.ContainsFunc(r.Volumes, converted) })
+	return slices.ContainsFunc(s.All(), func(r Record) bool {
+		return r.App == app && slices.ContainsFunc(r.Volumes, converted)
+	})
 }
 
 // facts returns the facts about a disk, except Unchanged, Spare and InUse.
@@ -239,7 +242,9 @@ func (s *Service) adopt(ctx context.Context, w records.Writer) error {
 }
 
 // commit replaces a row with next, unless they are equal. It fails with store.ErrConflict if the row is outdated.
-func (s *Service) commit(ctx context.Context, w records.Writer, row store.Record[Record], next Record, opts ...store.WriteOption) error {
+func (s *Service) commit(
+	ctx context.Context, w records.Writer, row store.Record[Record], next Record, opts ...store.WriteOption,
+) error {
 	if reflect.DeepEqual(row.Value, next) {
 		return nil
 	}
@@ -251,7 +256,9 @@ func (s *Service) commit(ctx context.Context, w records.Writer, row store.Record
 }
 
 // update replaces a disk's record with the result of next, and retries after a conflict.
-func (s *Service) update(ctx context.Context, w records.Writer, id string, next func(Record) (Record, error), opts ...store.WriteOption) error {
+func (s *Service) update(
+	ctx context.Context, w records.Writer, id string, next func(Record) (Record, error), opts ...store.WriteOption,
+) error {
 	var before, after Record
 	changed, err := s.records.Update(ctx, w, id, func(r *Record) (err error) {
 		before = *r
@@ -276,7 +283,8 @@ func (s *Service) update(ctx context.Context, w records.Writer, id string, next 
 func (s *Service) Edit(ctx context.Context, w records.Writer, id string, change func(*Record) error) error {
 	return s.update(ctx, w, id, func(r Record) (next Record, err error) {
 		if !r.Verified(s.cluster()) {
-			return r, api.Unavailablef("the masters were restored, and have not heard from all nodes of volume %s yet", r.label()).
+			return r, api.Unavailablef("the masters were restored, and have not heard from all nodes of volume %s yet",
+				r.label()).
 				WithHint("run `piccolo volume show %s`", r.label())
 		}
 		next = r.edit(func(r *Record) { err = change(r) })
@@ -289,7 +297,8 @@ func (s *Service) Edit(ctx context.Context, w records.Writer, id string, change 
 func (s *Service) Replace(ctx context.Context, w records.Writer, id, node string, change func(*Record)) error {
 	return s.update(ctx, w, id, func(r Record) (Record, error) {
 		if !slices.Contains(r.Nodes(), node) && s.Status(node, id).Usable {
-			return r, api.Conflictf("node %s has data of volume %s from before it joined again, which would be lost", s.nameOf(node), r.label()).
+			return r, api.Conflictf("node %s has data of volume %s from before it joined again, which would be lost",
+				s.nameOf(node), r.label()).
 				WithHint("run `piccolo volume takeover %s %s` first, or choose another node", r.label(), s.nameOf(node))
 		}
 		r = s.recall(r)

@@ -61,7 +61,8 @@ func (s *Service) hasRoom(ctx context.Context, node string, bytes int64, pending
 	if owed > 0 {
 		taken += fmt.Sprintf(" and %s for protected volumes and their history", op.Bytes(owed))
 	}
-	return api.Conflictf("not enough disk space on node %s: %s needed, %s free, and %s", s.nameOf(node), op.Bytes(bytes), op.Bytes(a.Free), taken).
+	return api.Conflictf("not enough disk space on node %s: %s needed, %s free, and %s",
+		s.nameOf(node), op.Bytes(bytes), op.Bytes(a.Free), taken).
 		WithHint("free up space, or lower size or history: each node needs room for both")
 }
 
@@ -80,14 +81,16 @@ func (s *Service) canGrow(ctx context.Context, r, next Record, pending ...Record
 
 // spread orders nodes by the number of disks that they write, and then by the number that they hold.
 func spread(nodes []string, disks []Record) []string {
-	writes, holds := map[string]int{}, map[string]int{}
+	writes := map[string]int{}
+	holds := map[string]int{}
 	for _, r := range disks {
 		writes[cmp.Or(r.Target, r.Writer)]++
 		for _, id := range r.Nodes() {
 			holds[id]++
 		}
 	}
-	return lean.SortedStableFunc(slices.Values(nodes), func(a, b string) int { return cmp.Or(writes[a]-writes[b], holds[a]-holds[b]) })
+	byLoad := func(a, b string) int { return cmp.Or(writes[a]-writes[b], holds[a]-holds[b]) }
+	return lean.SortedStableFunc(slices.Values(nodes), byLoad)
 }
 
 // allocated returns the space that each disk takes on this node, by ID. It skips unreadable files, so that the masters

@@ -32,7 +32,9 @@ func (diskBackups) Uploaded(l backup.Listing) (at time.Time) {
 	return at
 }
 
-func (diskBackups) Expired(ctx context.Context, st *backup.Store, r *backup.Series, l backup.Listing, now time.Time, deleted bool) (_ []string, err error) {
+func (diskBackups) Expired(
+	ctx context.Context, st *backup.Store, r *backup.Series, l backup.Listing, now time.Time, deleted bool,
+) (_ []string, err error) {
 	list, _ := distinct(parse(l.Complete))
 	_, old := expire(list, now, r.KeepOf, recordedLosses(l)...)
 	if !deleted {

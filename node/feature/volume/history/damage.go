@@ -13,8 +13,8 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk"
 )
 
-// lossPrefix, followed by a time in Unix seconds, names an empty object beside a disk's backups. It records that the disk
-// lost blocks then, and outlives the alert, the node and the cluster.
+// lossPrefix, followed by a time in Unix seconds, names an empty object beside a disk's backups. It records that the
+// disk lost blocks then, and outlives the alert, the node and the cluster.
 const lossPrefix = "damage-"
 
 // lossesOf returns the times at which a disk's nodes report that they gave up blocks.
@@ -57,8 +57,8 @@ func (a *attempt) recordLosses(ctx context.Context, l backup.Listing) []int64 {
 	return times
 }
 
-// lastIntact returns the number of the last base from before a loss. If the clocks deny that there is one, it returns that
-// of the oldest.
+// lastIntact returns the number of the last base from before a loss. If the clocks deny that there is one, it returns
+// that of the oldest.
 func lastIntact(list []object, loss int64) (number int) {
 	for _, o := range list {
 		beforeLoss := o.uploaded < loss && o.written/1000 < loss

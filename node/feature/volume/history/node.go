@@ -68,7 +68,8 @@ func ServeNode(n *feature.Node, disks *server.Client) {
 			return json.NewEncoder(s).Encode(staged)
 		case doOffer:
 			removeAll(filepath.Join(dir, mirror.RestorePrefix))
-			return errors.Join(os.Rename(staged, filepath.Join(dir, mirror.RestorePrefix+r.Image)), hostdisk.SyncDir(dir))
+			offered := filepath.Join(dir, mirror.RestorePrefix+r.Image)
+			return errors.Join(os.Rename(staged, offered), hostdisk.SyncDir(dir))
 		case doDiscard:
 			removeAll(staged)
 			_ = os.Remove(dir) // succeeds only if the node does not have the disk
@@ -98,7 +99,11 @@ func removeAll(prefix string) {
 func stage(path string, r request, frames io.Reader) error {
 	dir := filepath.Dir(path)
 	removeAll(filepath.Join(dir, stagedPrefix))
-	err := errors.Join(os.MkdirAll(dir, 0o700), hostdisk.SyncDir(filepath.Dir(dir)), hostdisk.SyncDir(filepath.Dir(filepath.Dir(dir))))
+	err := errors.Join(
+		os.MkdirAll(dir, 0o700),
+		hostdisk.SyncDir(filepath.Dir(dir)),
+		hostdisk.SyncDir(filepath.Dir(filepath.Dir(dir))),
+	)
 	if err == nil {
 		err = hasRoom(dir, r.Reserve)
 	}

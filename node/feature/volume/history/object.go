@@ -34,7 +34,8 @@ func (o object) name() string {
 	if o.base {
 		kind = "base"
 	}
-	return fmt.Sprintf("%s/%08d-%d-%d-%s-%d-%d.%s.age", o.dir, o.number, o.uploaded, o.written, o.chain, o.from, o.to, kind)
+	return fmt.Sprintf("%s/%08d-%d-%d-%s-%d-%d.%s.age",
+		o.dir, o.number, o.uploaded, o.written, o.chain, o.from, o.to, kind)
 }
 
 // disk returns the ID in the path disks/APP/ID.
@@ -109,8 +110,8 @@ func distinct(list []object) (kept, merged []object) {
 }
 
 // expire separates each base, with its frames, whose successor is older than its retention. The rest can restore that
-// whole period. The successor dates the end of that period, so it stays for as long, even if its own retention is shorter.
-// The last base from before each of the losses never expires.
+// whole period. The successor dates the end of that period, so it stays for as long, even if its own retention is
+// shorter. The last base from before each of the losses never expires.
 func expire(list []object, now time.Time, keep func(number int) time.Duration, losses ...int64) (kept, old []object) {
 	needed := lineage(list)
 	first := 0    // the start of the group, a base with its frames, that is judged next
@@ -132,7 +133,8 @@ func expire(list []object, now time.Time, keep func(number int) time.Duration, l
 		} else {
 			kept = append(kept, list[first:i]...)
 		}
-		previous, first = first, i
+		previous = first
+		first = i
 	}
 	return append(kept, list[first:]...), old
 }
@@ -162,7 +164,8 @@ func mergeable(list []object) (runs [][]object) {
 		pastDay := a.written/day != list[len(list)-1].written/day
 		return sameHour || (sameDay && pastDay)
 	}
-	first, bytes := 0, int64(0)
+	first := 0
+	bytes := int64(0)
 	for i := 1; i < len(list); i++ { // the last run may still grow
 		bytes += list[i-1].bytes
 		if together(list[i-1], list[i]) && bytes+list[i].bytes <= maxMerged {
@@ -171,7 +174,8 @@ func mergeable(list []object) (runs [][]object) {
 		if n := i - first; n > 1 && (bytes < int64(n)*smallObject || len(list) > manyObjects) {
 			runs = append(runs, list[first:i])
 		}
-		first, bytes = i, 0
+		first = i
+		bytes = 0
 	}
 	return runs
 }

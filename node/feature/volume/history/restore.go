@@ -239,7 +239,8 @@ func (i *Image) Activate(ctx context.Context, w records.Writer, name string) (ke
 	}
 	s.h.Event(workload.Event{
 		Kind: "VolumeRestored", Node: s.nameOf(i.node), App: r.App,
-		Message: fmt.Sprintf("app %s: restored volume %s to its state of %s", r.App, r.Volumes[0].Name, i.Time.Format(time.RFC3339)),
+		Message: fmt.Sprintf("app %s: restored volume %s to its state of %s",
+			r.App, r.Volumes[0].Name, i.Time.Format(time.RFC3339)),
 	})
 	return kept, i.awaitMount(ctx, r.Epoch)
 }
@@ -266,7 +267,8 @@ func (i *Image) awaitMount(ctx context.Context, replaced uint64) error {
 		}
 		if time.Now().After(deadline) || !wake.Sleep(ctx, mountPoll) {
 			return api.Unavailablef("the restore is recorded, but node %s has not mounted the disk yet: %s",
-				i.s.nameOf(i.node), cmp.Or(status.Problem, "no response")).WithHint("run `piccolo volume show` to see its state")
+				i.s.nameOf(i.node), cmp.Or(status.Problem, "no response")).
+				WithHint("run `piccolo volume show` to see its state")
 		}
 	}
 }

@@ -324,8 +324,11 @@ func (h VolumeHistory) lacksTime(at time.Time) error {
 	text := "outside its history, which covers " + h.Covers(at.Location(), time.RFC3339)
 	ranges := h.inSeconds()
 	for i := 1; i < len(ranges); i++ {
-		if before, after := ranges[i-1].To, ranges[i].From; at.After(before) && at.Before(after) {
-			text = "in a gap of its history; the nearest times that can be restored are " + show(before) + " and " + show(after)
+		before := ranges[i-1].To
+		after := ranges[i].From
+		if at.After(before) && at.Before(after) {
+			text = "in a gap of its history; the nearest times that can be restored are " +
+				show(before) + " and " + show(after)
 		}
 	}
 	return h.lacks(show(at) + " is " + text).WithHint("choose another time, or restore a backup with --key")

@@ -36,7 +36,8 @@ func layouts(ctx context.Context, st *backup.Store, list []object) (out []layout
 		return known[i]
 	}
 	for first := 0; first < len(list); first = out[len(out)-1].end {
-		same, other := first, len(list)
+		same := first
+		other := len(list)
 		for next := other - 1; same+1 < other; next = (same + other) / 2 {
 			if dirs(next) == dirs(first) {
 				same = next
@@ -104,7 +105,8 @@ func spansOf(ctx context.Context, st *backup.Store, app, own string, v disk.Volu
 			return nil, err
 		}
 		for i := 0; i < len(all); i++ {
-			first, dir := all[i].first, all[i].dirs[v.Name]
+			first := all[i].first
+			dir := all[i].dirs[v.Name]
 			if id == own && len(all) == 1 && all[0].dirs == nil { // a restore reports the damage
 				dir = v.Dir
 			}
@@ -114,11 +116,18 @@ func spansOf(ctx context.Context, st *backup.Store, app, own string, v disk.Volu
 			if dir == "" {
 				continue
 			}
-			o, last := list[first], list[all[i].end-1]
+			o := list[first]
+			last := list[all[i].end-1]
 			sp := backup.Span{
-				Dir: path.Join(appDir(app), id), Disk: id, Archives: archivesOf(list[first:all[i].end]), Objects: newestFirst(disks[id]),
-				Start: timeOf(o.written), End: time.Unix(last.uploaded, 0).UTC(), Present: id == own && dir == v.Dir,
-				Young: o.number == 1 || first > 0 && (o.follows(list[first-1]) || o.number == list[first-1].number+1),
+				Dir:      path.Join(appDir(app), id),
+				Disk:     id,
+				Archives: archivesOf(list[first:all[i].end]),
+				Objects:  newestFirst(disks[id]),
+				Start:    timeOf(o.written),
+				End:      time.Unix(last.uploaded, 0).UTC(),
+				Present:  id == own && dir == v.Dir,
+				Young: o.number == 1 ||
+					first > 0 && (o.follows(list[first-1]) || o.number == list[first-1].number+1),
 			}
 			if sp.Present && v.Converted && v.Created == 0 { // format 3 did not record which volume it continues
 				sp.Young = false

@@ -178,7 +178,9 @@ func (s *Service) warn(r disk.Record, err error, what string) {
 
 // undoTrial restores the snapshot of an update that was rolled back automatically before it served. It reports whether
 // it has kept the update's data as the snapshot name.
-func (s *Service) undoTrial(ctx context.Context, w records.Writer, r disk.Record, spec, name string) (kept bool, err error) {
+func (s *Service) undoTrial(
+	ctx context.Context, w records.Writer, r disk.Record, spec, name string,
+) (kept bool, err error) {
 	s.watchTrials(ctx, w)
 	s.mu.Lock()
 	t, ok := s.trials[r.ID]
@@ -268,7 +270,8 @@ func (s *Service) RollBack(ctx context.Context, to workload.App, deploy func() e
 			err = records.Commit(ctx, s.updates.Put(r.ID, row.Revision, row.Value))
 		}
 		if err != nil {
-			return nil, backup.Explain(err, "the app was rolled back, but volume %s/%s may not be", r.App, r.Volumes[0].Name)
+			return nil, backup.Explain(err, "the app was rolled back, but volume %s/%s may not be",
+				r.App, r.Volumes[0].Name)
 		}
 		notes = append(notes, fmt.Sprintf("volume %s/%s has its state of %s; the later data is kept as snapshot %s",
 			r.App, r.Volumes[0].Name, images[i].Time.Format(time.RFC3339), kept))
@@ -296,6 +299,7 @@ func (s *Service) prepareRollBack(ctx context.Context, r disk.Record, to workloa
 			return s.Prepare(ctx, r, src, r.Writer)
 		}
 	}
-	return nil, api.NotFoundf("it has no snapshot from that revision: those of the last %d updates are kept", keptUpdates).
+	return nil, api.NotFoundf("it has no snapshot from that revision: those of the last %d updates are kept",
+		keptUpdates).
 		WithHint("roll back without --with-data, and use `piccolo volume restore --at` for the data")
 }

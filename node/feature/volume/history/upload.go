@@ -137,8 +137,8 @@ func (a *attempt) inspect(ctx context.Context) ([]object, error) {
 	return list, nil
 }
 
-// verify returns the manifest of a lineage's base. With Force, it reads all the objects back. What cannot be read counts
-// as damaged, so that a bad block on the target is cured by a new base.
+// verify returns the manifest of a lineage's base. With Force, it reads all the objects back. What cannot be read
+// counts as damaged, so that a bad block on the target is cured by a new base.
 func (a *attempt) verify(ctx context.Context, needed []object) (backup.Manifest, error) {
 	if needed == nil {
 		return backup.Manifest{}, backup.ErrDamaged
@@ -261,8 +261,8 @@ type discard struct{}
 
 func (discard) WriteAt(p []byte, _ int64) (int, error) { return len(p), nil }
 
-// mergeAll replaces runs of small objects by one each. The leader cannot decrypt them, so it reads their frames from the
-// node again. A failure loses nothing.
+// mergeAll replaces runs of small objects by one each. The leader cannot decrypt them, so it reads their frames from
+// the node again. A failure loses nothing.
 func (a *attempt) mergeAll(ctx context.Context, list []object) {
 	left := maxMerges
 	for _, run := range slices.Backward(mergeable(list)) {

@@ -116,7 +116,8 @@ func (s *Service) AwaitStart(ctx context.Context, refs []string) {
 		return !slices.ContainsFunc(waiting, s.mayBecomeReady)
 	})
 	for _, i := range waiting {
-		op.Report(ctx, op.Progress{Text: i.App + "/" + i.Service + " is not ready yet; see `piccolo app show " + i.App + "`"})
+		text := i.App + "/" + i.Service + " is not ready yet; see `piccolo app show " + i.App + "`"
+		op.Report(ctx, op.Progress{Text: text})
 	}
 }
 

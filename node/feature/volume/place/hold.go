@@ -95,7 +95,8 @@ func (s *Service) acquire(ctx context.Context, record holdRecord) (*Hold, error)
 }
 
 func (h *Hold) renew(lease store.LeaseID, renewed time.Time) {
-	lost := api.Interruptedf("this master lost contact with the others").WithHint("run `piccolo status`, then try again")
+	lost := api.Interruptedf("this master lost contact with the others").
+		WithHint("run `piccolo status`, then try again")
 	expiry := time.AfterFunc(giveUp-time.Since(renewed), func() { h.cancel(lost) })
 	defer expiry.Stop()
 	for wake.Sleep(h.ctx, renewEvery) {
@@ -125,9 +126,11 @@ func (h *Hold) awaitStop(d workload.Data) error {
 		for _, id := range users {
 			switch n, _ := h.s.h.Cluster.Node(id); { // a removed node's instances are about to leave the list
 			case n.Lost() && h.s.Restarting(id) == nil:
-				return api.Unavailablef("cannot stop the services of volume %s/%s: node %s is lost", d.App, d.Name, n.Name)
+				return api.Unavailablef("cannot stop the services of volume %s/%s: node %s is lost",
+					d.App, d.Name, n.Name)
 			case time.Now().After(deadline):
-				return api.Unavailablef("the services of volume %s/%s on node %s did not stop within %s", d.App, d.Name, n.Name, stopTimeout)
+				return api.Unavailablef("the services of volume %s/%s on node %s did not stop within %s",
+					d.App, d.Name, n.Name, stopTimeout)
 			}
 		}
 		if !wake.Sleep(h.ctx, stopPoll) {

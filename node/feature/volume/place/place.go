@@ -44,7 +44,8 @@ type Location struct {
 	// Node is the ID of the node. Old lists the nodes that may have an older or incomplete copy.
 	Node string   `json:"node"`
 	Old  []string `json:"old,omitempty"`
-	// Recalled is the store revision at which the location was first recorded, if the masters lost it and a node knew it.
+	// Recalled is the store revision at which the location was first recorded, if the masters lost it
+	// and a node knew it.
 	Recalled int64 `json:"recalled,omitempty"`
 }
 
@@ -72,12 +73,22 @@ func New(h *feature.Host) *Service {
 
 		h: h, downloads: downloads{all: map[string]*download{}},
 		locations: feature.Open[Location](h, records.Kind{
-			Prefix: "volumelocations", Tag: "volume-location", Noun: "moved volume", List: "piccolo volume ls", Format: format,
-			Limit: maxLocations, Full: "remove old copies with `piccolo volume rm`",
+			Prefix: "volumelocations",
+			Tag:    "volume-location",
+			Noun:   "moved volume",
+			List:   "piccolo volume ls",
+			Format: format,
+			Limit:  maxLocations,
+			Full:   "remove old copies with `piccolo volume rm`",
 		}),
 		holds: feature.Open[holdRecord](h, records.Kind{
-			Prefix: "volumeholds", Tag: "volume-hold", Noun: "volume operation", List: "piccolo volume ls", Format: format,
-			Limit: maxHolds, Full: "try again later",
+			Prefix: "volumeholds",
+			Tag:    "volume-hold",
+			Noun:   "volume operation",
+			List:   "piccolo volume ls",
+			Format: format,
+			Limit:  maxHolds,
+			Full:   "try again later",
 		}),
 	}
 	h.Homes(s.homes)
@@ -105,7 +116,8 @@ func (s *Service) admit(app workload.App) error {
 		for _, name := range d.Services {
 			scalesOut := multiplies(before.Services, *app.Service(name))
 			if scalesOut && !d.Remote && !transfer.PlaceOf(app, d).Definition.Floating {
-				return api.Conflictf("cannot run more instances of service %s: volume %s/%s was moved or restored, so they would all share its files", name, d.App, d.Name).
+				return api.Conflictf("cannot run more instances of service %s: "+
+					"volume %s/%s was moved or restored, so they would all share its files", name, d.App, d.Name).
 					WithHint("run one instance, or give the service a volume with another name")
 			}
 			pin := app.Service(name).Placement.Node
@@ -115,7 +127,8 @@ func (s *Service) admit(app workload.App) error {
 				continue
 			}
 			if n, err := s.h.Cluster.Node(pin); err == nil && n.ID != l.Node {
-				return api.Conflictf("service %s is pinned to %s, but volume %s/%s was moved to another node", name, pin, d.App, d.Name).
+				return api.Conflictf("service %s is pinned to %s, but volume %s/%s was moved to another node",
+					name, pin, d.App, d.Name).
 					WithHint("run `piccolo volume move %s/%s %s` first", d.App, d.Name, pin)
 			}
 		}
@@ -140,10 +153,12 @@ func (s *Service) homes() map[string]workload.Home {
 		nodes := s.h.Cluster.Nodes()
 		for _, v := range s.All() {
 			home, ok := homes[v.Key]
-			if v.Protection.Copies != nil || v.Remote || v.Place.Definition.Floating { // its files no longer tie it to a node
+			// The files of such a volume no longer tie it to a node.
+			if v.Protection.Copies != nil || v.Remote || v.Place.Definition.Floating {
 				delete(homes, v.Key)
 			} else if ok && !slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.ID == home.Node }) {
-				home.Wait = fmt.Sprintf("volume %s was on a removed node: %s, or run `piccolo volume move %[1]s NODE --no-copy`",
+				home.Wait = fmt.Sprintf("volume %s was on a removed node: "+
+					"%s, or run `piccolo volume move %[1]s NODE --no-copy`",
 					v.Ref(), cmp.Or(s.RestoreHint(v.Data), "restore it"))
 				homes[v.Key] = home
 			} else if missing && !ok {
@@ -267,7 +282,8 @@ func (s *Service) Where(d workload.Data) (topology.Node, error) {
 	case len(nodes) == 0:
 		return topology.Node{}, api.NotFoundf("no node has volume %s/%s", d.App, d.Name)
 	case len(nodes) > 1:
-		return topology.Node{}, api.Conflictf("volume %s/%s has separate files on several nodes: %s", d.App, d.Name, strings.Join(names, ", "))
+		return topology.Node{}, api.Conflictf("volume %s/%s has separate files on several nodes: %s",
+			d.App, d.Name, strings.Join(names, ", "))
 	case nodes[0].Lost():
 		lost := api.Unavailablef("volume %s/%s is on node %s, which is lost", d.App, d.Name, names[0])
 		return nodes[0], cmp.Or[error](s.Restarting(nodes[0].ID), lost)
@@ -275,7 +291,8 @@ func (s *Service) Where(d workload.Data) (topology.Node, error) {
 	return nodes[0], nil
 }
 
-// Restarting returns an op.ErrInterrupted if a node is lost but expected back, so that a restart is not taken for a failure.
+// Restarting returns an op.ErrInterrupted if a node is lost but expected back, so that a restart is
+// not taken for a failure.
 func (s *Service) Restarting(node string) error {
 	if n, _ := s.h.Cluster.Node(node); n.Lost() && master.Expected(n, s.h.Now()) {
 		return api.Interruptedf("node %s was lost a moment ago, and may be restarting", n.Name).
@@ -299,7 +316,8 @@ func (s *Service) set(ctx context.Context, writes []records.Write, node, also st
 		seen[d.Key] = true
 		r, _ := s.locations.Get(recordKey(d.Key))
 		old := slices.DeleteFunc(slices.Concat(r.Value.Old, s.Nodes(d), []string{also}), func(id string) bool {
-			return id == node || !slices.ContainsFunc(s.h.Cluster.Nodes(), func(n topology.Node) bool { return n.ID == id })
+			isThisNode := func(n topology.Node) bool { return n.ID == id }
+			return id == node || !slices.ContainsFunc(s.h.Cluster.Nodes(), isThisNode)
 		})
 		l := Location{Key: d.Key, Path: d.Path, Node: node, Old: slices.Compact(slices.Sorted(slices.Values(old)))}
 		writes = append(writes, s.locations.Put(recordKey(d.Key), r.Revision, l))
@@ -320,7 +338,9 @@ func (s *Service) Forget(ctx context.Context, key, node string) error {
 	l := r.Value
 	// Without the Location, a report from before the deletion would let the service start there, on an empty volume.
 	reported := func() []workload.KeptVolume {
-		return slices.DeleteFunc(s.h.Cluster.Volumes(), func(v workload.KeptVolume) bool { return v.Name != key || v.Node == l.Node })
+		return slices.DeleteFunc(s.h.Cluster.Volumes(), func(v workload.KeptVolume) bool {
+			return v.Name != key || v.Node == l.Node
+		})
 	}
 	await(ctx, busyTimeout, "waiting for the node to confirm the deletion", func() bool {
 		return !slices.ContainsFunc(reported(), func(v workload.KeptVolume) bool { return v.Node == node })

@@ -66,11 +66,13 @@ func (s *Service) pull(ctx context.Context, node string, keys []string, app work
 		if !slices.ContainsFunc(data, mounts) || service.Replicas == 0 || record.Stops(service.Name) {
 			continue
 		}
-		op.Report(ctx, op.Progress{Text: fmt.Sprintf("pulling the image of %s/%s on %s", app.Name, service.Name, n.Name)})
+		text := fmt.Sprintf("pulling the image of %s/%s on %s", app.Name, service.Name, n.Name)
+		op.Report(ctx, op.Progress{Text: text})
 		for _, service.Spec.Image = range service.Spec.Images() {
 			if err := s.pullImage(ctx, node, service.Spec); err != nil {
 				e := *api.Classify(err)
-				e.Message = fmt.Sprintf("node %s cannot get the image of %s/%s, so the service was not stopped: %s", n.Name, app.Name, service.Name, e.Message)
+				e.Message = fmt.Sprintf("node %s cannot get the image of %s/%s, so the service was not stopped: %s",
+					n.Name, app.Name, service.Name, e.Message)
 				return &e
 			}
 		}
@@ -79,7 +81,8 @@ func (s *Service) pull(ctx context.Context, node string, keys []string, app work
 }
 
 func (s *Service) pullImage(ctx context.Context, node string, spec workload.ContainerSpec) error {
-	stream, err := s.h.Open(ctx, node, prefetchStream, workload.ContainerSpec{Image: spec.Image, Platform: spec.Platform, PullPolicy: spec.PullPolicy})
+	imageOnly := workload.ContainerSpec{Image: spec.Image, Platform: spec.Platform, PullPolicy: spec.PullPolicy}
+	stream, err := s.h.Open(ctx, node, prefetchStream, imageOnly)
 	if err != nil {
 		return err
 	}
@@ -145,7 +148,10 @@ func (s *Service) download(ctx context.Context, id string, d *download, app work
 		err = s.pull(ctx, d.node, d.keys, app)
 	}
 	if err == nil || api.Classify(err).Kind == api.KindConflict { // a broken connection says nothing about the image
-		announce(func() { d.done, d.err = true, err })
+		announce(func() {
+			d.done = true
+			d.err = err
+		})
 		wake.Sleep(ctx, resultTime)
 	}
 	announce(func() {

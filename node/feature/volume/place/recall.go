@@ -72,7 +72,9 @@ func (n notes) after(p workload.Plan, lost workload.Gaps) notes {
 	}
 	for key, had := range n {
 		mounts := func(i workload.Instance) bool {
-			return slices.ContainsFunc(i.Spec.Mounts, func(m workload.Mount) bool { return m.DataKey(i.App, i.Volumes) == key })
+			return slices.ContainsFunc(i.Spec.Mounts, func(m workload.Mount) bool {
+				return m.DataKey(i.App, i.Volumes) == key
+			})
 		}
 		// A record is deleted with the last old copy, but older backups still place the services on that copy's node.
 		inUse := had.Node == p.Node && slices.ContainsFunc(p.Instances, mounts)

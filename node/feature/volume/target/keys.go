@@ -46,13 +46,15 @@ func (c *Config) ReadKeys(text, profile string) error {
 	}
 	switch {
 	case k.AccessKeyID == "" || k.SecretAccessKey == "":
-		return errors.New("it must have the lines aws_access_key_id=… and aws_secret_access_key=…, or be the CSV or JSON file from AWS")
+		return errors.New("it must have the lines aws_access_key_id=… and aws_secret_access_key=…, " +
+			"or be the CSV or JSON file from AWS")
 	case strings.ContainsFunc(k.AccessKeyID+k.SecretAccessKey, unicode.IsControl):
 		return errors.New("a key contains a control character: copy it again")
 	case k.repeated:
 		return errors.New("it has several keys: remove all but one")
 	case k.SessionToken != "":
-		return errors.New("keys with a session token (aws_session_token) expire, and backups would then fail: create an access key for an IAM user")
+		return errors.New("keys with a session token (aws_session_token) expire, and backups would then fail: " +
+			"create an access key for an IAM user")
 	}
 	c.AccessKey = k.AccessKeyID
 	c.SecretKey = k.SecretAccessKey

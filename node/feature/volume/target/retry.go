@@ -35,7 +35,8 @@ func (r *retrier) retry(ctx context.Context, attempt func() error) error {
 		limit = maxOutage
 	}
 	err := attempt()
-	for start, pause := time.Now(), minPause; ; pause = min(2*pause, maxPause) {
+	start := time.Now()
+	for pause := minPause; ; pause = min(2*pause, maxPause) {
 		if !errors.As(err, new(temporary)) {
 			r.reached.Store(true)
 			return err

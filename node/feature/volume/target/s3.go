@@ -63,7 +63,9 @@ func newBucket(c Config, u *url.URL) (Target, error) {
 	endpoint, err := url.Parse(c.Endpoint)
 	switch {
 	case u.User != nil || !validName(path.Join(u.Host, b.prefix)) || strings.Contains(b.prefix, ".."):
-		return nil, topology.Invalidf("invalid target: must be s3://BUCKET/PREFIX, with only letters, digits, '.', '_' and '-'; the server's address is the endpoint")
+		return nil, topology.Invalidf("invalid target: " +
+			"must be s3://BUCKET/PREFIX, with only letters, digits, '.', '_' and '-'; " +
+			"the server's address is the endpoint")
 	case !validName(c.Region) || strings.Contains(c.Region, "/"):
 		return nil, topology.Invalidf("invalid region %.80q", c.Region)
 	case err != nil || !validEndpoint(endpoint):
@@ -130,8 +132,11 @@ func (e *s3Error) classified() error {
 	return e
 }
 
-// send sends one request about an object, or about the bucket if name is empty. It asks for the response from offset on.
-func (b *bucket) send(ctx context.Context, method, name string, query url.Values, body []byte, offset int64) (*http.Response, error) {
+// send sends one request about an object, or about the bucket if name is empty. It asks for the
+// response from offset on.
+func (b *bucket) send(
+	ctx context.Context, method, name string, query url.Values, body []byte, offset int64,
+) (*http.Response, error) {
 	u := *b.url
 	u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20")
 	if name != "" {
@@ -268,7 +273,8 @@ func (b *bucket) putParts(ctx context.Context, name string, part *bytes.Buffer, 
 			return fmt.Errorf("too large for an S3 target: the limit is %d GiB", maxObjectGiB)
 		}
 		var header http.Header
-		if err := b.call(ctx, http.MethodPut, name, url.Values{"uploadId": {upload.ID}, "partNumber": {strconv.Itoa(n)}}, part.Bytes(), &header); err != nil {
+		partQuery := url.Values{"uploadId": {upload.ID}, "partNumber": {strconv.Itoa(n)}}
+		if err := b.call(ctx, http.MethodPut, name, partQuery, part.Bytes(), &header); err != nil {
 			return err
 		}
 		list.Part = append(list.Part, uploaded{n, fmt.Sprintf("%.128s", header.Get("ETag"))})

@@ -81,7 +81,8 @@ func (s *server) connection() (_ *sftp.Client, err error) {
 		return nil, fmt.Errorf("cannot start SFTP on %s: %w", s.url.Host, err)
 	}
 	if _, err := c.Stat(s.root); err != nil { // not wrapped, because callers take fs.ErrNotExist for a missing object
-		return nil, fmt.Errorf("cannot use directory %s on %s (%v): create it, or mount its disk", s.root, s.url.Host, err)
+		return nil, fmt.Errorf("cannot use directory %s on %s (%v): create it, or mount its disk",
+			s.root, s.url.Host, err)
 	}
 	// Keep the connection from timing out while the caller has nothing to send. This uses SFTP rather than SSH, so that
 	// the connection does time out if the server hangs on its disk.
@@ -90,7 +91,8 @@ func (s *server) connection() (_ *sftp.Client, err error) {
 			_, _ = c.Stat(s.root)
 		}
 	}()
-	s.client, s.disconnect = c, cancel
+	s.client = c
+	s.disconnect = cancel
 	return c, nil
 }
 
@@ -187,7 +189,8 @@ func (u *upload) resume(c *sftp.Client) (err error) {
 }
 
 func (s *server) rename(ctx context.Context, from, to string) error {
-	from, to = path.Join(s.root, from), path.Join(s.root, to)
+	from = path.Join(s.root, from)
+	to = path.Join(s.root, to)
 	sent := false
 	return s.do(ctx, func(c *sftp.Client) error {
 		if _, err := c.Stat(from); sent && errors.Is(err, fs.ErrNotExist) { // only the response was lost

@@ -25,9 +25,11 @@ func sshConfig(c Config, u *url.URL) (*ssh.ClientConfig, error) {
 	if c.PrivateKey != "" {
 		key, err := ssh.ParsePrivateKey([]byte(c.PrivateKey))
 		if _, locked := errors.AsType[*ssh.PassphraseMissingError](err); locked {
-			return nil, topology.Invalidf("invalid private key (%w): create one without a passphrase with `ssh-keygen -N ''`", err)
+			return nil, topology.Invalidf("invalid private key (%w): "+
+				"create one without a passphrase with `ssh-keygen -N ''`", err)
 		} else if err != nil {
-			return nil, topology.Invalidf("invalid private key (%w): copy the whole file, including its BEGIN and END lines", err)
+			return nil, topology.Invalidf("invalid private key (%w): "+
+				"copy the whole file, including its BEGIN and END lines", err)
 		}
 		config.Auth = append(config.Auth, ssh.PublicKeys(key))
 	}
@@ -49,7 +51,8 @@ func typePassword(password string) ssh.KeyboardInteractiveChallenge {
 		case len(questions) == 0:
 			return nil, nil
 		case typed || len(questions) > 1 || echo[0]:
-			return nil, fmt.Errorf("the server asks for more than a password (%.80q): use a private key", questions[len(questions)-1])
+			return nil, fmt.Errorf("the server asks for more than a password (%.80q): use a private key",
+				questions[len(questions)-1])
 		}
 		typed = true
 		return []string{password}, nil
@@ -94,13 +97,23 @@ func HostKey(ctx context.Context, c Config, accept func(line, fingerprint string
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// A server presents one key per connection, so each attempt omits the types already seen.
-	algorithms := []string{ssh.KeyAlgoED25519, ssh.KeyAlgoECDSA256, ssh.KeyAlgoECDSA384, ssh.KeyAlgoECDSA521, ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256}
+	algorithms := []string{
+		ssh.KeyAlgoED25519,
+		ssh.KeyAlgoECDSA256,
+		ssh.KeyAlgoECDSA384,
+		ssh.KeyAlgoECDSA521,
+		ssh.KeyAlgoRSASHA512,
+		ssh.KeyAlgoRSASHA256,
+	}
 	for first := true; len(algorithms) > 0; first = false {
 		presented := make(chan ssh.PublicKey, 1)
-		_, err = connect(ctx, u, &ssh.ClientConfig{HostKeyAlgorithms: algorithms, HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
-			presented <- key
-			return errors.ErrUnsupported // ends the handshake
-		}})
+		_, err = connect(ctx, u, &ssh.ClientConfig{
+			HostKeyAlgorithms: algorithms,
+			HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
+				presented <- key
+				return errors.ErrUnsupported // ends the handshake
+			},
+		})
 		if _, noMore := errors.AsType[*ssh.AlgorithmNegotiationError](err); noMore && !first {
 			break
 		} else if len(presented) == 0 {
@@ -133,7 +146,8 @@ func pin(config *ssh.ClientConfig, line string) error {
 		if bytes.Equal(got.Marshal(), want.Marshal()) {
 			return nil
 		}
-		return fmt.Errorf("the server's host key is %s instead of %s: if the server was reinstalled, add the target again",
+		return fmt.Errorf("the server's host key is %s instead of %s: "+
+			"if the server was reinstalled, add the target again",
 			ssh.FingerprintSHA256(got), ssh.FingerprintSHA256(want))
 	}
 	return nil

@@ -81,7 +81,8 @@ func (c Config) Validate() error {
 	case kind == "" && SCPStyle.MatchString(c.URL):
 		return topology.Invalidf("invalid target: write sftp://USER@HOST/PATH instead of USER@HOST:PATH")
 	case kind == "":
-		return topology.Invalidf("invalid target: must be s3://BUCKET/PREFIX, sftp://USER@HOST/PATH or an absolute path")
+		return topology.Invalidf("invalid target: must be s3://BUCKET/PREFIX, " +
+			"sftp://USER@HOST/PATH or an absolute path")
 	case kind != S3 && c.Endpoint+c.Region+c.AccessKey+c.SecretKey != "":
 		return topology.Invalidf("only an s3:// target takes an endpoint, a region or an access key")
 	case kind != SFTP && c.Password+c.PrivateKey+c.HostKey != "":

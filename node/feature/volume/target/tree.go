@@ -71,7 +71,8 @@ func (t tree) removeAbandoned(ctx context.Context, fresh string) {
 		}
 	}
 	for _, f := range files {
-		if rest, ok := strings.CutPrefix(f.Name(), partialPrefix); ok && validName(rest) && now.Sub(f.ModTime()) > abandonedAfter {
+		rest, ok := strings.CutPrefix(f.Name(), partialPrefix)
+		if ok && validName(rest) && now.Sub(f.ModTime()) > abandonedAfter {
 			_ = t.remove(ctx, f.Name())
 		}
 	}
@@ -96,7 +97,8 @@ func (t tree) List(ctx context.Context, dir string) ([]Object, error) {
 		return nil, err
 	}
 	var out []Object
-	for todo, seen := []string{path.Clean(dir)}, 0; len(todo) > 0; todo = todo[1:] {
+	seen := 0
+	for todo := []string{path.Clean(dir)}; len(todo) > 0; todo = todo[1:] {
 		files, err := t.readDir(ctx, todo[0])
 		if seen += len(files); seen > maxObjects {
 			err = errTooMany

@@ -47,7 +47,8 @@ type result struct {
 	Problem *api.Problem `json:"problem,omitempty"`
 }
 
-// Main runs the job in arg, which is JSON. It reads or writes the archive on in or out, and writes the result to status.
+// Main runs the job in arg, which is JSON. It reads or writes the archive on in or out, and writes the
+// result to status.
 func Main(ctx context.Context, arg string, in io.Reader, out, status io.Writer) error {
 	var j job
 	if err := json.Unmarshal([]byte(arg), &j); err != nil {
@@ -83,7 +84,8 @@ func privileged(ctx context.Context, program string, j job, in io.Reader, out io
 	ours[0], theirs[0] = theirs[0], ours[0]
 	arg, _ := json.Marshal(j) // cannot fail
 	command := []string{program, Command, string(arg)}
-	err = unit.Attach(ctx, "piccolo-transfer", "Piccolo's transfer of a volume", command, theirs[0], theirs[1], theirs[2])
+	err = unit.Attach(ctx, "piccolo-transfer", "Piccolo's transfer of a volume", command,
+		theirs[0], theirs[1], theirs[2])
 	closeAll(&theirs)
 	if err != nil {
 		return r, fmt.Errorf("start piccolo %s: %w", Command, err)

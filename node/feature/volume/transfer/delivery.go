@@ -113,7 +113,8 @@ func readRecord(path string) (r record, ok bool) {
 	return r, true
 }
 
-// Due reports whether Deliver has work for a path on this node, and returns the path's last delivery. It starts no process.
+// Due reports whether Deliver has work for a path on this node, and returns the path's last delivery. It
+// starts no process.
 func (d Delivery) Due(path string, hasArchive bool) (current string, due bool) {
 	r, ok := readRecord(path)
 	if ok {
@@ -133,22 +134,22 @@ func (n Node) Compare(ctx context.Context, path string, d Delivery, files io.Rea
 	return c, json.Unmarshal([]byte(answer.String()), &c)
 }
 
-// Prepare stores a delivery beside a path, and changes nothing in it. files is a tree.Tree in JSON, followed by a tar.gz
-// archive with at least the changed files. If d.ID is d.From, it only records which files the node has already.
+// Prepare stores a delivery beside a path, and changes nothing in it. files is a tree.Tree in JSON, followed by a
+// tar.gz archive with at least the changed files. If d.ID is d.From, it only records which files the node has already.
 func (n Node) Prepare(ctx context.Context, path string, d Delivery, files io.Reader) error {
 	_, err := n.run(ctx, job{Do: doPrepare, Place: Place{Path: path}, Delivery: d}, files, nil)
 	return err
 }
 
-// Deliver updates the files of a path, all of them or none. archive has the delivery's files as tar.gz, or is empty. If the
-// service can start although the files stay as they are, skipped is the reason.
+// Deliver updates the files of a path, all of them or none. archive has the delivery's files as tar.gz, or is empty. If
+// the service can start although the files stay as they are, skipped is the reason.
 func (n Node) Deliver(ctx context.Context, path string, d Delivery, archive io.Reader) (skipped string, err error) {
 	r, err := n.run(ctx, job{Do: doDeliver, Place: Place{Path: path}, Delivery: d}, archive, nil)
 	return r.Kept, err
 }
 
-// KeepRestored makes the files of a project path in a restored disk image count as the delivery d.ID. A node of format 4
-// does nothing.
+// KeepRestored makes the files of a project path in a restored disk image count as the delivery d.ID. A node of format
+// 4 does nothing.
 func (n Node) KeepRestored(ctx context.Context, inImage Place, d Delivery) error {
 	_, err := n.run(ctx, job{Do: doKeepRestored, Place: inImage, Delivery: d}, nil, nil)
 	return err
@@ -193,5 +194,10 @@ func (j job) compareQuickly(path string, out io.Writer) (done bool, err error) {
 	if needsFiles && !os.IsNotExist(missing) {
 		return false, nil
 	}
-	return true, json.NewEncoder(out).Encode(Comparison{Exists: missing == nil, Known: known, Current: r.Current, Digest: r.Digest})
+	return true, json.NewEncoder(out).Encode(Comparison{
+		Exists:  missing == nil,
+		Known:   known,
+		Current: r.Current,
+		Digest:  r.Digest,
+	})
 }

@@ -35,8 +35,8 @@ const maxLeft = 100_000
 // version is what a node keeps about a delivery.
 type version struct {
 	Files tree.Tree `json:"files"`
-	// Left has the files of earlier deliveries that this one lacks and has not removed. They still count as delivered, so a
-	// checkout that has them changes nothing, even if the service has since rewritten or deleted them.
+	// Left has the files of earlier deliveries that this one lacks and has not removed. They still count as delivered,
+	// so a checkout that has them changes nothing, even if the service has since rewritten or deleted them.
 	Left tree.Tree `json:"left,omitempty"`
 	// Remove has the files whose removal the user has asked for.
 	Remove tree.Tree `json:"remove,omitempty"`
@@ -156,8 +156,8 @@ func (p *project) put(id string, v version) error {
 	return p.write("version-"+id, v)
 }
 
-// adopt records files as the last delivery, without changing any. A wrong guess can hide an edit or cause a conflict, but
-// cannot overwrite anything: only a file that equals the project's former version is replaced.
+// adopt records files as the last delivery, without changing any. A wrong guess can hide an edit or cause a conflict,
+// but cannot overwrite anything: only a file that equals the project's former version is replaced.
 func (p *project) adopt(id string, v version) error {
 	if last, err := p.version(p.Current); err == nil && !last.Delivered { // its consent is used up
 		last.Delivered = true
@@ -344,7 +344,8 @@ func (p *project) prepare(files tree.Tree, archive io.Reader) error {
 }
 
 func (p *project) conflict(files tree.Tree) error {
-	return api.Conflictf("the service has written to %s, and the project differs in %s: deploy with --overwrite-files or --keep-files",
+	return api.Conflictf("the service has written to %s, and the project differs in %s: "+
+		"deploy with --overwrite-files or --keep-files",
 		cmp.Or(p.Plain, p.path), files.List(""))
 }
 
@@ -411,7 +412,8 @@ func (p *project) deliver(in io.Reader) (skipped string, err error) {
 	}
 	files := listing(archive)
 	if files == nil || files.Digest() != tree.DigestOf(p.ID) { // the first contents of an earlier delivery
-		files, archive = nil, nil
+		files = nil
+		archive = nil
 	}
 	if !p.known {
 		if files == nil {
@@ -459,8 +461,8 @@ func (p *project) forward(last, next version) (s tree.States, left tree.Tree) {
 	return s, left
 }
 
-// backward is like forward for a rollback. That undoes what later deliveries did, so it also removes the files that they
-// added, unless a delivery has shown that the project no longer has them.
+// backward is like forward for a rollback. That undoes what later deliveries did, so it also removes the files that
+// they added, unless a delivery has shown that the project no longer has them.
 func (p *project) backward(last, next version) (s tree.States, left tree.Tree) {
 	base := last.all()
 	earlier := next.all()
@@ -515,7 +517,8 @@ func (p *project) update(last, next version) error {
 	}
 	for _, c := range changes {
 		if c.Have.Sum == tree.Dir && c.Want.Sum != "" { // it is replaced with all its contents
-			_ = filepath.WalkDir(filepath.Join(p.path, c.Path), func(file string, _ fs.DirEntry, _ error) error { // never fails
+			// The walk never fails.
+			_ = filepath.WalkDir(filepath.Join(p.path, c.Path), func(file string, _ fs.DirEntry, _ error) error {
 				name, _ := filepath.Rel(p.path, file) // file is below path
 				s.Node(name)
 				return nil
@@ -540,7 +543,8 @@ func (p *project) update(last, next version) error {
 	return nil
 }
 
-// commit makes the moves. The record that names the delivery also drops their journal, so a crash before that undoes them.
+// commit makes the moves. The record that names the delivery also drops their journal, so a crash
+// before that undoes them.
 func (p *project) commit(moves []move, next version) error {
 	p.Moves = moves
 	err := p.save()

@@ -37,20 +37,28 @@ const (
 	checkEvery = 4 << 20
 )
 
-// extract unpacks a tar archive, which may be compressed, into dir. It reads in to the end, and never writes outside dir.
-// It returns the archive's record of deliveries, if it has one.
+// extract unpacks a tar archive, which may be compressed, into dir. It reads in to the end, and never writes outside
+// dir. It returns the archive's record of deliveries, if it has one.
 func extract(ctx context.Context, dir string, in io.Reader, o Options) (record []byte, err error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
-	x := &extractor{ctx: ctx, root: root, strip: o.Strip, skipDevices: o.SkipDevices, noReserve: o.NoReserve, buffer: make([]byte, 64*block)}
+	x := &extractor{
+		ctx:         ctx,
+		root:        root,
+		strip:       o.Strip,
+		skipDevices: o.SkipDevices,
+		noReserve:   o.NoReserve,
+		buffer:      make([]byte, 64*block),
+	}
 	switch err = x.all(in); {
 	case err == nil:
 		return x.record, nil
 	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
-		return nil, api.Conflictf("not enough disk space or inodes: an import leaves at least %s free", op.Bytes(Reserve)).
+		return nil, api.Conflictf("not enough disk space or inodes: an import leaves at least %s free",
+			op.Bytes(Reserve)).
 			WithHint("free up space, for example with `podman image prune --all`")
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return nil, api.Invalidf("the archive is truncated, or is not a tar file")
@@ -79,7 +87,12 @@ func decompress(in io.Reader) (io.ReadCloser, error) {
 	case bytes.HasPrefix(magic, []byte{0x1f, 0x8b}):
 		return gzip.NewReader(r)
 	case bytes.Equal(magic, []byte{0x28, 0xb5, 0x2f, 0xfd}):
-		d, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxMemory(maxWindow))
+		d, err := zstd.NewReader(
+			r,
+			zstd.WithDecoderConcurrency(1),
+			zstd.WithDecoderLowmem(true),
+			zstd.WithDecoderMaxMemory(maxWindow),
+		)
 		if err != nil {
 			return nil, err
 		}
@@ -188,7 +201,13 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 			return false, err
 		}
 		x.open = append(x.open, &tar.Header{
-			Typeflag: h.Typeflag, Name: strings.Clone(h.Name), Uid: h.Uid, Gid: h.Gid, Mode: h.Mode, ModTime: h.ModTime, PAXRecords: records,
+			Typeflag:   h.Typeflag,
+			Name:       strings.Clone(h.Name),
+			Uid:        h.Uid,
+			Gid:        h.Gid,
+			Mode:       h.Mode,
+			ModTime:    h.ModTime,
+			PAXRecords: records,
 		})
 		return true, x.root.MkdirAll(h.Name, 0o700)
 	case tar.TypeLink:
@@ -196,7 +215,8 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 		if err != nil {
 			return false, err
 		}
-		if err = x.root.Link(target, h.Name); x.skipDevices && errors.Is(err, fs.ErrNotExist) { // another name of a device node
+		err = x.root.Link(target, h.Name)
+		if x.skipDevices && errors.Is(err, fs.ErrNotExist) { // another name of a device node
 			return false, nil
 		}
 		return true, err
@@ -217,8 +237,8 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 	return true, x.attributes(h)
 }
 
-// attributeRecords returns the PAX records that attributes reads. They are cloned, because all records of a header share
-// one string.
+// attributeRecords returns the PAX records that attributes reads. They are cloned, because all records of a header
+// share one string.
 func attributeRecords(h *tar.Header) (map[string]string, error) {
 	records := map[string]string{}
 	size := 0
@@ -315,8 +335,10 @@ func (x *extractor) attributes(h *tar.Header) error {
 	}
 	for _, kind := range []string{"access", "default"} {
 		text := h.PAXRecords[acl+kind] // has a mask unless it only repeats the mode
-		if text != "" && (kind == "default" || strings.Contains(text, "mask:")) && h.PAXRecords[xattr+"system.posix_acl_"+kind] == "" {
-			return errors.New("ACLs in text form are not supported: create the archive with --xattrs --xattrs-include='*' instead of --acls")
+		exceedsMode := text != "" && (kind == "default" || strings.Contains(text, "mask:"))
+		if exceedsMode && h.PAXRecords[xattr+"system.posix_acl_"+kind] == "" {
+			return errors.New("ACLs in text form are not supported: " +
+				"create the archive with --xattrs --xattrs-include='*' instead of --acls")
 		}
 	}
 	if err := x.root.Lchown(h.Name, h.Uid, h.Gid); err != nil {

@@ -11,8 +11,8 @@ import (
 	"piccolo.io/piccolo/node/api"
 )
 
-// Fill creates a host path from a tar.gz archive, unless the path exists. If the archive begins with a file, the path becomes
-// that file. size is as in Options.
+// Fill creates a host path from a tar.gz archive, unless the path exists. If the archive begins with a file, the path
+// becomes that file. size is as in Options.
 func (n Node) Fill(ctx context.Context, path string, archive io.Reader, size int64) error {
 	p := Place{Path: path}
 	if exists, err := n.Exists(ctx, p); exists || err != nil {

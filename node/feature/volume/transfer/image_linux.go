@@ -26,7 +26,8 @@ func (j job) inImage(ctx context.Context, out io.Writer) (err error) {
 	}
 	// The mount is writable, because ext4 must replay its journal.
 	root := filepath.Dir(j.Place.Image)
-	mount := exec.CommandContext(ctx, "mount", "-t", "ext4", "-o", "loop,nosuid,nodev,noexec,noatime,noinit_itable", "--", j.Place.Image, root)
+	options := "loop,nosuid,nodev,noexec,noatime,noinit_itable"
+	mount := exec.CommandContext(ctx, "mount", "-t", "ext4", "-o", options, "--", j.Place.Image, root)
 	if text, err := mount.CombinedOutput(); err != nil {
 		return api.Conflictf("cannot mount the restored disk: %w: %.300s", err, bytes.TrimSpace(text))
 	}

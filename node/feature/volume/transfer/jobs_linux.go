@@ -114,7 +114,11 @@ func (j job) change(ctx context.Context, path string, in io.Reader) (kept string
 	case doRemoveOld:
 		return "", removeAll(path, slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix)))
 	case doRemove:
-		paths := slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix), []string{path + recordSuffix, path})
+		paths := slices.Concat(
+			siblings(path, newSuffix),
+			siblings(path, oldSuffix),
+			[]string{path + recordSuffix, path},
+		)
 		return "", removeAll(path, paths)
 	}
 	return "", api.Invalidf("unknown job %.40q", j.Do)
@@ -122,7 +126,8 @@ func (j job) change(ctx context.Context, path string, in io.Reader) (kept string
 
 // replaceable returns an error if path must not be renamed or removed.
 func replaceable(path string) error {
-	system := strings.Fields("/ /bin /boot /dev /etc /home /lib /media /mnt /opt /proc /root /run /sbin /srv /sys /tmp /usr " +
+	system := strings.Fields("/ /bin /boot /dev /etc /home /lib /media /mnt /opt /proc /root " +
+		"/run /sbin /srv /sys /tmp /usr " +
 		"/usr/local /var /var/lib /var/lib/containers /var/lib/piccolo /var/log /var/tmp")
 	if slices.Contains(system, path) || !filepath.IsAbs(path) {
 		return api.Invalidf("%s is a system directory, which Piccolo never replaces or removes", path)
@@ -169,9 +174,11 @@ func (j job) export(ctx context.Context, path string, resolved bool, out io.Writ
 	if err != nil {
 		return api.NotFoundf("cannot read the volume: %w", err)
 	}
-	dir, name := path, "."
+	dir := path
+	name := "."
 	if !info.IsDir() {
-		dir, name = filepath.Dir(path), "./"+filepath.Base(path)
+		dir = filepath.Dir(path)
+		name = "./" + filepath.Base(path)
 	}
 	if resolved {
 		opened, pinned, err := pin(dir)
@@ -187,17 +194,21 @@ func (j job) export(ctx context.Context, path string, resolved bool, out io.Writ
 		}
 	}
 	// ACLs and capabilities are extended attributes. SELinux labels are valid only on this node.
-	tar := exec.CommandContext(ctx, "tar", "--create", "--file=-", "--format=posix", "--blocking-factor=64", "--numeric-owner",
-		"--sparse", "--xattrs", "--xattrs-include=*", "--xattrs-exclude=security.selinux", "--xattrs-exclude="+createdAttribute,
+	tar := exec.CommandContext(ctx, "tar",
+		"--create", "--file=-", "--format=posix", "--blocking-factor=64", "--numeric-owner",
+		"--sparse", "--xattrs", "--xattrs-include=*",
+		"--xattrs-exclude=security.selinux", "--xattrs-exclude="+createdAttribute,
 		"--pax-option=delete=atime,delete=ctime", "--warning=none", "--no-unquote", name)
 	complaints := &head{}
 	tar.Dir = dir
 	tar.Env = []string{"LC_ALL=C"}
 	tar.Stdout = out
 	tar.Stderr = complaints
-	// Exit code 1 without a message means that files changed while they were read, which is normal while the service runs.
+	// Exit code 1 without a message means that files changed while they were read, which is normal
+	// while the service runs.
 	if err := tar.Run(); err != nil && (tar.ProcessState.ExitCode() != 1 || len(*complaints) > 0) {
-		return api.Unavailablef("cannot archive %s with GNU tar: %w: %s", path, err, strings.TrimSpace(string(*complaints)))
+		return api.Unavailablef("cannot archive %s with GNU tar: %w: %s",
+			path, err, strings.TrimSpace(string(*complaints)))
 	}
 	return nil
 }
@@ -216,7 +227,8 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 		return err
 	}
 	if free, _, err := disk.Space(filepath.Dir(path)); err == nil && o.Size > 0 && free-Reserve < o.Size {
-		return api.Conflictf("not enough disk space for %s: %s needed, %s free", path, op.Bytes(o.Size+Reserve), op.Bytes(free)).
+		return api.Conflictf("not enough disk space for %s: %s needed, %s free",
+			path, op.Bytes(o.Size+Reserve), op.Bytes(free)).
 			WithHint("free up space, for example with `podman image prune --all`")
 	}
 	if err := os.Mkdir(staging, 0o755); err != nil {

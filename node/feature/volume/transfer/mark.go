@@ -7,7 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// markAttribute marks a directory that has taken the place of an anonymous volume. Copies, moves and backups preserve it.
+// markAttribute marks a directory that has taken the place of an anonymous volume. Copies, moves and
+// backups preserve it.
 const markAttribute = "user.piccolo.volume"
 
 // Mark marks a directory, unless its file system has no extended attributes.

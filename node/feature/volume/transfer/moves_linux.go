@@ -34,9 +34,9 @@ func (p *project) replaced() []string {
 	return dirs
 }
 
-// movesFor returns the renames that make the changes. Whatever they displace ends up in a new directory of replaced files,
-// or in an old copy if it may exist nowhere else.
-// back prefers replaced files to the project's, because they have the owners and times that the service knew.
+// movesFor returns the renames that make the changes. Whatever they displace ends up in a new directory of replaced
+// files, or in an old copy if it may exist nowhere else. back prefers replaced files to the project's, because they
+// have the owners and times that the service knew.
 func (p *project) movesFor(changes []tree.Change, base tree.Tree, back bool) (moves []move, err error) {
 	sources := p.replaced()
 	number := 0
@@ -98,7 +98,11 @@ func (p *project) movesFor(changes []tree.Change, base tree.Tree, back bool) (mo
 func (p *project) source(dirs []string, n int, c tree.Change, was tree.Entry) (string, error) {
 	if c.Want.Sum == tree.Dir {
 		dir := filepath.Join(p.incoming(p.ID), ".piccolo-"+strconv.Itoa(n))
-		return dir, cmp.Or(os.MkdirAll(dir, 0o700), os.Lchown(dir, c.Want.UID, c.Want.GID), unix.Chmod(dir, c.Want.Mode))
+		return dir, cmp.Or(
+			os.MkdirAll(dir, 0o700),
+			os.Lchown(dir, c.Want.UID, c.Want.GID),
+			unix.Chmod(dir, c.Want.Mode),
+		)
 	}
 	for _, dir := range dirs {
 		file := filepath.Join(dir, c.Path)
@@ -132,8 +136,8 @@ func (p *project) source(dirs []string, n int, c tree.Change, was tree.Entry) (s
 	return "", errors.New("this node no longer has that version of the file")
 }
 
-// filesIn returns what stands for the project path in a directory of incoming, replaced or removed files. It has another
-// name than the path if that was a protected volume at the time.
+// filesIn returns what stands for the project path in a directory of incoming, replaced or removed files. It has
+// another name than the path if that was a protected volume at the time.
 func (p *project) filesIn(dir string) string {
 	entries, _ := os.ReadDir(dir) // the directory need not exist
 	for _, e := range entries {

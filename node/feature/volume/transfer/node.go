@@ -189,7 +189,8 @@ func (n local) find(ctx context.Context, p Place) (string, error) {
 		return "", api.Conflictf("volume %s belongs to another app", v.Name)
 	}
 	if v.Driver != "local" || v.Options["device"] != "" || v.Options["type"] != "" {
-		return "", api.Conflictf("volume %s was created with a driver or driver_opts, so its files are not stored by Podman", v.Name).
+		return "", api.Conflictf("volume %s was created with a driver or driver_opts, "+
+			"so its files are not stored by Podman", v.Name).
 			WithHint("use `podman volume` on its node")
 	}
 	if _, err := os.Stat(filepath.Dir(v.Mountpoint)); err != nil {
@@ -210,7 +211,8 @@ func (g guardedLinks) Readlink(name string) (string, error) {
 			return "", err
 		}
 		if name := filepath.Clean(name); strings.HasPrefix(name, dir+"/") {
-			return "", api.Conflictf("%s is a symbolic link that the app's containers can change, because they mount %s", name, bind).
+			return "", api.Conflictf("%s is a symbolic link that the app's containers can change, "+
+				"because they mount %s", name, bind).
 				WithHint("replace the link with a directory, or mount its target instead")
 		}
 	}
@@ -219,8 +221,10 @@ func (g guardedLinks) Readlink(name string) (string, error) {
 
 // create creates the Podman volume as the agent would, and returns its directory.
 func (n local) create(ctx context.Context, p Place) (string, error) {
-	if d := p.Definition; cmp.Or(d.Driver, "local") != "local" || d.DriverOpts["device"] != "" || d.DriverOpts["type"] != "" {
-		return "", api.Conflictf("volume %s has a driver or driver_opts, so its files are not stored by Podman", p.Volume)
+	d := p.Definition
+	if cmp.Or(d.Driver, "local") != "local" || d.DriverOpts["device"] != "" || d.DriverOpts["type"] != "" {
+		return "", api.Conflictf("volume %s has a driver or driver_opts, so its files are not stored by Podman",
+			p.Volume)
 	}
 	labels := map[string]string{}
 	maps.Copy(labels, p.Definition.Labels)

@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// A staging directory and the replaced contents are named after their place, followed by one of these and an ID or time.
+// A staging directory and the replaced contents are named after their place, followed by one of these
+// and an ID or time.
 const newSuffix, oldSuffix = ".piccolo-new-", ".piccolo-old-"
 
 // siblings returns the paths that consist of path, suffix and any text, in sorted order.

@@ -77,8 +77,9 @@ type Usage struct {
 	FreeFiles *int64 `json:"free_files,omitempty"`
 	// Fingerprint changes with the names, sizes and change times of the files. Writes through mmap may go unnoticed.
 	Fingerprint string `json:"fingerprint,omitempty"`
-	// Created is the identity of a volume: when its directory or file was created, in Unix nanoseconds by its first node's
-	// clock. It survives moves, imports and restores. It is 0 if the node or its file system does not record that.
+	// Created is the identity of a volume: when its directory or file was created, in Unix nanoseconds by its
+	// first node's clock. It survives moves, imports and restores. It is 0 if the node or its file system does
+	// not record that.
 	Created int64 `json:"created,omitempty"`
 	// Kept lists the paths of the contents that deliveries have removed and then of those that imports have replaced,
 	// each oldest first.
@@ -101,8 +102,8 @@ type Options struct {
 	SkipDevices bool `json:"skip_devices,omitempty"`
 	// NoReserve lets the files use the space of Reserve.
 	NoReserve bool `json:"no_reserve,omitempty"`
-	// Record makes an export include the record of deliveries. It makes an import adopt that record, and count the files as
-	// the delivery with the ID in Delivery.
+	// Record makes an export include the record of deliveries. It makes an import adopt that record, and count the
+	// files as the delivery with the ID in Delivery.
 	Record   bool   `json:"record,omitempty"`
 	Delivery string `json:"delivery,omitempty"`
 }

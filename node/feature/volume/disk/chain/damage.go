@@ -37,7 +37,8 @@ func damaged(err error) error {
 	return err
 }
 
-// classifyTail returns the condition of a last segment that has something invalid after the Whole frame that ends at from.
+// classifyTail returns the condition of a last segment that has something invalid after the Whole
+// frame that ends at from.
 func (l *Log) classifyTail(from Position) Condition {
 	data, err := os.ReadFile(l.segmentPath(from.segment()))
 	if err != nil || int64(len(data)) < from.offset() {

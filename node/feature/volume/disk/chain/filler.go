@@ -5,11 +5,12 @@ import (
 	"os"
 )
 
-// A sync that changes a file's size also commits the file system's journal, which doubles its flushes. So the log writes
-// filler ahead of small frames, and overwrites that. Reusing old segments instead would leave valid frames after the end.
+// A sync that changes a file's size also commits the file system's journal, which doubles its flushes. So the
+// log writes filler ahead of small frames, and overwrites that. Reusing old segments instead would leave valid
+// frames after the end.
 const (
-	// Filler is the byte that may follow the frames of the last segment. Unlike 0 and 0xff, a failing card is not likely
-	// to return it.
+	// Filler is the byte that may follow the frames of the last segment. Unlike 0 and 0xff, a failing card is not
+	// likely to return it.
 	Filler = 0xa5
 
 	fillerSize = 256 << 10
@@ -40,8 +41,8 @@ func (l *Log) fill() {
 	l.resized = true
 }
 
-// overwriting reports whether unsynced frames have replaced filler. A power cut may then keep a later frame without them,
-// and a Whole frame after a gap would be taken for damage.
+// overwriting reports whether unsynced frames have replaced filler. A power cut may then keep a later frame without
+// them, and a Whole frame after a gap would be taken for damage.
 func (l *Log) overwriting() bool { return l.synced < min(l.tail.offset(), l.filled) }
 
 // trim removes the filler and syncs the segment.
@@ -56,8 +57,8 @@ func (l *Log) trim() error {
 	return l.sync()
 }
 
-// Trim is like Sync, but leaves no filler. Call it when no more frames are expected: format 3 takes filler for a torn frame,
-// and compares its image with the writer's.
+// Trim is like Sync, but leaves no filler. Call it when no more frames are expected: format 3 takes filler for a torn
+// frame, and compares its image with the writer's.
 func (l *Log) Trim() error {
 	l.appending.Lock()
 	defer l.appending.Unlock()

@@ -77,7 +77,10 @@ func (f *Frame) Len() int { return len(f.offsets) }
 func (f *Frame) Full() bool { return len(f.offsets) == MaxBlocks }
 
 // Reset removes the blocks. It keeps the buffers, Stamp and Whole.
-func (f *Frame) Reset() { f.offsets, f.data = f.offsets[:0], f.data[:0] }
+func (f *Frame) Reset() {
+	f.offsets = f.offsets[:0]
+	f.data = f.data[:0]
+}
 
 // reserve gives b a capacity of at least n. It allocates at most twice, and large enough to be aligned for O_DIRECT.
 func reserve(b []byte, n, limit int) []byte {
@@ -116,7 +119,13 @@ func (f *Frame) encode(z *zstd.Encoder, out []byte) []byte {
 	if f.Len() > 0 {
 		out = z.EncodeAll(f.data, out)
 	}
-	h := header{Length: uint32(len(out) - headerSize), Version: version, Whole: f.Whole, Blocks: uint16(f.Len()), Stamp: f.Stamp}
+	h := header{
+		Length:  uint32(len(out) - headerSize),
+		Version: version,
+		Whole:   f.Whole,
+		Blocks:  uint16(f.Len()),
+		Stamp:   f.Stamp,
+	}
 	_, _ = binary.Encode(out, binary.LittleEndian, h) // out is large enough
 	binary.LittleEndian.PutUint32(out, crc32.ChecksumIEEE(out[4:]))
 	return out
@@ -179,7 +188,8 @@ func (p *parser) write(image io.WriterAt, size int64) (err error) {
 			return fmt.Errorf("%w: offset %d is outside the disk", ErrDamaged, at)
 		}
 	}
-	for first, i := 0, 1; i <= blocks; i++ {
+	first := 0 // the start of a run of adjacent blocks
+	for i := 1; i <= blocks; i++ {
 		if i < blocks && offset(i) == offset(i-1)+BlockSize {
 			continue
 		}

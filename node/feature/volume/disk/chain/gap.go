@@ -36,12 +36,14 @@ func (l *Log) AddGap(from, to int64) error {
 
 // mergeClosest joins the two neighboring gaps of one chain that have the least time between them.
 func mergeClosest(gaps []Gap, chains []Chain) []Gap {
-	best, least := 0, int64(Forever)
+	best := 0
+	least := int64(Forever)
 	for i := 1; i < len(gaps); i++ {
 		a, b := gaps[i-1], gaps[i]
 		containsBoth := func(c Chain) bool { return c.Contains(a.Position) && c.Contains(b.Position) }
 		if b.From-a.To < least && slices.ContainsFunc(chains, containsBoth) {
-			best, least = i, b.From-a.To
+			best = i
+			least = b.From - a.To
 		}
 	}
 	if best == 0 { // each chain has only one

@@ -48,7 +48,9 @@ func (l *Log) readIndex(name string) (x index, err error) {
 	if err != nil {
 		return x, damaged(err)
 	}
-	if i := bytes.LastIndex(data, []byte(sumKey)); i >= 0 && !bytes.Equal(withSum(data[:i]), data) || json.Unmarshal(data, &x) != nil {
+	i := bytes.LastIndex(data, []byte(sumKey))
+	wrongSum := i >= 0 && !bytes.Equal(withSum(data[:i]), data)
+	if wrongSum || json.Unmarshal(data, &x) != nil {
 		return index{}, ErrDamaged
 	}
 	return x, nil

@@ -60,7 +60,8 @@ type Log struct {
 	tail      Position
 	whole     Point // the last Whole frame, which may not be synced
 	out       []byte
-	// The last segment is synced up to the offset synced, and any filler ends at filled. resized means that its size is not synced.
+	// The last segment is synced up to the offset synced, and any filler ends at filled. resized means that
+	// its size is not synced.
 	synced, filled int64
 	resized        bool
 

@@ -121,7 +121,8 @@ func (l *Log) At(c Chain, until int64) (Point, error) {
 func (l *Log) after(from Position, length int64) Position {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	n, offset := from.segment(), from.offset()+length
+	n := from.segment()
+	offset := from.offset() + length
 	for ; n < l.end.Position.segment() && offset > l.segments[n]; n++ {
 		offset -= l.segments[n]
 	}

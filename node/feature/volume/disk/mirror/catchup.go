@@ -90,8 +90,8 @@ func (c *scan) catchUp(at position) error {
 	return nil
 }
 
-// step moves the cursor over one chunk. It sends the chunk if it differs from the copy's digest or, without a digest, if
-// it was written after since.
+// step moves the cursor over one chunk. It sends the chunk if it differs from the copy's digest or, without a digest,
+// if it was written after since.
 func (c *scan) step(offset int64, since uint64, theirs *digest) error {
 	c.awaitRoom()
 	c.w.order.Lock()

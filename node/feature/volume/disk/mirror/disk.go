@@ -38,7 +38,8 @@ type Options struct {
 	Changed func()
 	Logger  *slog.Logger
 
-	// Tests scale all timeouts with second and all schedules with minute, shrink the journal, and inject faults with wrap.
+	// Tests scale all timeouts with second and all schedules with minute, shrink the journal, and inject
+	// faults with wrap.
 	second, minute time.Duration
 	journalSize    int64
 	wrap           func(*os.File) storage

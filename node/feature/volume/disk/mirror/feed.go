@@ -166,12 +166,16 @@ func (f *feed) prepare() (at position, err error) {
 			return at, err
 		}
 		f.run = f.hello.Run
-		f.cursor, f.cursorSeq = 0, 0
+		f.cursor = 0
+		f.cursorSeq = 0
 	}
-	at.Cursor, at.CursorSeq = f.cursor, f.cursorSeq
+	at.Cursor = f.cursor
+	at.CursorSeq = f.cursorSeq
 	if !f.direct && (f.hello.Repairs || !at.Compare) {
 		end := log.End()
-		at.Epoch, at.Run, at.Seq = end.Epoch, end.Run, end.Seq
+		at.Epoch = end.Epoch
+		at.Run = end.Run
+		at.Seq = end.Seq
 	}
 	return at, f.apply(false)
 }
@@ -202,12 +206,13 @@ func (f *feed) receive() {
 			return
 		case m.kind == kindWrite:
 			f.write(m)
-			// The writer sends data only for chunks that its cursor has passed. Until it passes the place where the last
-			// session ended, only that session's progress is certain.
+			// The writer sends data only for chunks that its cursor has passed. Until it passes the place where the
+			// last session ended, only that session's progress is certain.
 			end := (m.offset + int64(len(m.data)) + chunkSize - 1) / chunkSize * chunkSize
 			passed = passed || end >= f.cursor
 			if passed && !f.inSync {
-				f.cursor, f.cursorSeq = max(f.cursor, end), m.seq
+				f.cursor = max(f.cursor, end)
+				f.cursorSeq = m.seq
 			}
 		case m.kind == kindMark || m.kind == kindCut:
 			f.acknowledge(m)
@@ -295,8 +300,8 @@ func (f *feed) sendChunk(offset int64) {
 	_, _ = f.ReadAt(data, offset) // starts a repair if the chunk is damaged
 }
 
-// keep makes a snapshot of the copy's last whole state. During a catch-up without lost blocks, a difference is usually an
-// unflushed write from a power cut, so only the latest such snapshot is kept.
+// keep makes a snapshot of the copy's last whole state. During a catch-up without lost blocks, a difference is usually
+// an unflushed write from a power cut, so only the latest such snapshot is kept.
 func (f *feed) keep(lostAt int64) {
 	f.drain()
 	if f.inSync {
@@ -408,8 +413,8 @@ func (f *feed) finishCatchUp(seq uint64) {
 	f.appended <- struct{}{} // starts the first base
 }
 
-// completeUntil returns the last time at which the log is known to have had every write. The writer knows best: this node
-// may have been off, or have handled its last messages late.
+// completeUntil returns the last time at which the log is known to have had every write. The writer knows best: this
+// node may have been off, or have handled its last messages late.
 func (f *feed) completeUntil() int64 {
 	end := f.d.log.End()
 	if f.hello.Acked != 0 && end.Run == f.hello.Run && end.Seq >= f.hello.Acked {
@@ -524,8 +529,8 @@ func (f *feed) send(m message) {
 	}
 }
 
-// explain reports to the writer why the session ends. It then reads until the writer hangs up, because closing with unread
-// data would reset the connection and could lose the message.
+// explain reports to the writer why the session ends. It then reads until the writer hangs up, because closing with
+// unread data would reset the connection and could lose the message.
 func (f *feed) explain(k kind, err error) {
 	text := []byte(err.Error())
 	_ = f.conn.SetDeadline(time.Now().Add(f.d.second / 4)) // fails only if conn is closed

@@ -153,7 +153,8 @@ func (d *Disk) grow(image *image, size int64) error {
 		return nil
 	}
 	if err := errors.Join(image.raw.Truncate(old), d.claim(image.raw, size)); err != nil {
-		return errors.Join(fmt.Errorf("cannot reserve %d MiB in %s: %w", (size-old)>>20, d.Dir, err), image.raw.Truncate(old))
+		failure := fmt.Errorf("cannot reserve %d MiB in %s: %w", (size-old)>>20, d.Dir, err)
+		return errors.Join(failure, image.raw.Truncate(old))
 	}
 	if err := errors.Join(image.extendSums(old, size), image.raw.Sync(), disk.SyncDir(d.Dir)); err != nil {
 		return err
@@ -201,7 +202,9 @@ func (im *image) quickDigest(offset int64) (digest, bool) {
 func (im *image) readChunk(buf []byte, offset int64) (int, error) {
 	im.mu.Lock()
 	defer im.mu.Unlock()
-	if next, err := im.raw.Seek(offset, unix.SEEK_DATA); errors.Is(err, unix.ENXIO) || err == nil && next >= offset+int64(len(buf)) {
+	next, err := im.raw.Seek(offset, unix.SEEK_DATA)
+	isHole := errors.Is(err, unix.ENXIO) || err == nil && next >= offset+int64(len(buf))
+	if isHole {
 		clear(buf)
 		return len(buf), im.verify(buf, offset)
 	}

@@ -31,9 +31,9 @@ const (
 	heldAt, heldSize = 1 << 28, (1 + maxHeld) * blockSize
 )
 
-// journal lets a writer distinguish damage from an interrupted write after a power cut. A block reaches the image only after a
-// record with its sum is synced, and is held in memory until then. The record of a small flush also has the blocks, so
-// that the image needs no sync.
+// journal lets a writer distinguish damage from an interrupted write after a power cut. A block reaches the image only
+// after a record with its sum is synced, and is held in memory until then. The record of a small flush also has the
+// blocks, so that the image needs no sync.
 type journal struct {
 	// id is random, so that neither older records nor the disk's own data can pass for a record.
 	id, generation uint64
@@ -121,8 +121,8 @@ func decodeRecord(head []byte, id uint64) (r record, ok bool) {
 	return r, !r.inline || len(r.entries) <= maxInline
 }
 
-// startJournal makes the image a writer's, and adopts the writes that a killed process has left in memory. On a full card,
-// the writer works without a journal, and a crash discards all sums.
+// startJournal makes the image a writer's, and adopts the writes that a killed process has left in memory. On a full
+// card, the writer works without a journal, and a crash discards all sums.
 func (d *Disk) startJournal(im *image) error {
 	j := &journal{slots: map[int64]int{}, size: d.journalSize}
 	if allocate(im.records.raw, j.size) == nil {
@@ -172,7 +172,8 @@ func (im *image) commit(durable bool) error {
 	needsSync := (durable && j.bare > 0) || j.bare >= maxUnsettled
 	if j.err == nil && needsSync {
 		j.err = im.file.Sync()
-		j.inlined, j.bare = 0, 0
+		j.inlined = 0
+		j.bare = 0
 	}
 	return j.err
 }
@@ -187,7 +188,8 @@ func (im *image) writeHeld(inline bool) error {
 	if err := im.appendRecord(r); err != nil {
 		return err
 	}
-	for from, to := 0, 1; to <= n; to++ {
+	from := 0 // the start of a run of adjacent blocks
+	for to := 1; to <= n; to++ {
 		if to == n || j.offset(to) != j.offset(to-1)+blockSize {
 			if _, err := im.file.WriteAt(j.data(from, to), j.offset(from)); err != nil {
 				return err
@@ -231,7 +233,8 @@ func (im *image) restartJournal() error {
 	if j.err == nil && j.end > 0 {
 		j.generation++
 		j.end = 0
-		j.inlined, j.bare = 0, 0
+		j.inlined = 0
+		j.bare = 0
 		j.err = im.appendRecord(record{})
 	}
 	return j.err
@@ -288,9 +291,11 @@ func (im *image) replay(id uint64, size int64) error {
 			b.sums = append(b.sums, e.sum)
 			if r.inline {
 				if data := content[r.start+headSize:][i*blockSize:][:blockSize]; sumOf(data) == e.sum {
-					b.floor, b.data = len(b.sums)-1, data
+					b.floor = len(b.sums) - 1
+					b.data = data
 				} else if n < len(list)-1 { // only the last record can be incomplete
-					b.floor, b.data = len(b.sums)-1, nil
+					b.floor = len(b.sums) - 1
+					b.data = nil
 				}
 			}
 			blocks[e.offset] = b

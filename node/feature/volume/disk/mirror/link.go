@@ -52,7 +52,8 @@ type link struct {
 
 	// Disk.mu guards the rest. Times are uptimes.
 	session *session
-	// marked and acked are the last writes that were followed by a mark in this session, and by an acknowledged one in any.
+	// marked and acked are the last writes that were followed by a mark in this session, and by an
+	// acknowledged one in any.
 	marked, acked uint64
 	// leased is when the last acknowledged mark was sent, and heard when the copy's node last showed that it is alive.
 	leased, heard time.Duration
@@ -77,7 +78,8 @@ type session struct {
 
 	// Disk.mu guards the rest.
 	queue []byte
-	// greeted means that the copy has sent its position, repairs is that position's Repairs, and holds that it has a ticket.
+	// greeted means that the copy has sent its position, repairs is that position's Repairs, and holds
+	// that it has a ticket.
 	greeted, repairs, holds bool
 	// cursor is the progress of the catch-up. Writes before it are forwarded, and it has yet to reach the others.
 	cursor int64
@@ -378,7 +380,8 @@ func (l *link) acknowledged(s *session, m message) error {
 	return err
 }
 
-// silenceTimeout is how long the copy's node may be quiet. With MaxLoss, flushes do not wait meanwhile. The caller holds mu.
+// silenceTimeout is how long the copy's node may be quiet. With MaxLoss, flushes do not wait meanwhile. The
+// caller holds mu.
 func (l *link) silenceTimeout() time.Duration {
 	return min(max(l.d.second, time.Duration(l.d.stored.Record.MaxLoss)/2), 10*l.d.second)
 }

@@ -67,7 +67,11 @@ func (w *writer) repair(region int64, spare func(*link) bool) error {
 		// The loss is stored first, so that no read and no power cut finds the wrong bytes accepted without it.
 		lostAt := cmp.Or(w.d.snapshot().lostAt(), max(time.Now().Unix(), 1))
 		w.d.keepIntact(lostAt)
-		if err := w.d.recordDamage(func(s *stored) { s.Lost, s.LostAt = true, lostAt }); err != nil {
+		markLost := func(s *stored) {
+			s.Lost = true
+			s.LostAt = lostAt
+		}
+		if err := w.d.recordDamage(markLost); err != nil {
 			return err
 		}
 		r.accept()

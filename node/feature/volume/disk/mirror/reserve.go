@@ -9,8 +9,8 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 )
 
-// claim is like allocate, but leaves the node's reserve free. The disks of a node take turns, so that no two count on the
-// same free space.
+// claim is like allocate, but leaves the node's reserve free. The disks of a node take turns, so that no two count on
+// the same free space.
 func (o Options) claim(f *os.File, size int64) error {
 	disks, err := os.Open(filepath.Dir(o.Dir))
 	if err != nil {

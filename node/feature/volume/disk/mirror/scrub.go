@@ -153,7 +153,8 @@ func (d *Disk) scrub(ctx context.Context, im *image, check func([]byte, int64) e
 	buf := aligned(chunkSize)
 	uncache(im.raw)
 	var failure error
-	for offset, size := int64(0), d.Size(); offset < size && pause() == nil; offset += chunkSize {
+	size := d.Size()
+	for offset := int64(0); offset < size && pause() == nil; offset += chunkSize {
 		if err := check(buf, offset); err != nil {
 			failure = err
 		}

@@ -36,13 +36,14 @@ type stored struct {
 	Restored string `json:"restored,omitempty"`
 	// Summed means that the sums belong to the image. Format 2 does not update them, and drops this field.
 	Summed bool `json:"summed,omitempty"`
-	// Journal is the ID of the journal that completes the image and its sums. Summed is false meanwhile, because format 3
-	// would take the outdated sums for damage.
+	// Journal is the ID of the journal that completes the image and its sums. Summed is false meanwhile, because format
+	// 3 would take the outdated sums for damage.
 	Journal uint64 `json:"journal,omitempty"`
 	// Suspect means that the image has known damage. Torn means that a copy's image may be ahead of its log.
 	Suspect bool `json:"suspect,omitempty"`
 	Torn    bool `json:"torn,omitempty"`
-	// DamagedAt is when the card last returned wrong bytes, in Unix seconds. Lost means that no node had the right ones.
+	// DamagedAt is when the card last returned wrong bytes, in Unix seconds. Lost means that no node
+	// had the right ones.
 	DamagedAt int64 `json:"damaged_at,omitempty"`
 	Lost      bool  `json:"lost,omitempty"`
 	// LostAt is when Lost was set, in Unix seconds.

@@ -80,7 +80,9 @@ func (im *image) verify(data []byte, offset int64) error {
 				copy(block, j.data(slot, slot+1))
 			}
 		}
-		switch p, sum := im.page(offset), sumOf(block); p.sum(offset) {
+		p := im.page(offset)
+		sum := sumOf(block)
+		switch p.sum(offset) {
 		case sum:
 		case noSum:
 			im.setSum(offset, sum)

@@ -110,7 +110,9 @@ func openTable(d *Disk, parent chain.Stamp) (t *table, started bool, err error) 
 	}
 	if started {
 		data, ok := unseal(data)
-		if saved := (table{mapped: data}); ok && len(data) == len(t.mapped) && saved.belongsTo(s.Led) && saved.get(wordModified) == modified(d.Options) {
+		saved := table{mapped: data}
+		intact := ok && len(data) == len(t.mapped)
+		if intact && saved.belongsTo(s.Led) && saved.get(wordModified) == modified(d.Options) {
 			// A clone of the card has this table too, so the run cannot simply continue.
 			copy(t.mapped[8:], data[8:])
 			t.put(wordResumed, 1)

@@ -25,11 +25,12 @@ type kind uint32
 
 // The writer sends the first group, and the copy the second.
 const (
-	kindHello   kind = iota + 1 // hello as JSON
-	kindWrite                   // data for offset, after which the disk is at seq; without data, the progress of a catch-up
-	kindMark                    // the copy now has every write up to seq, under ticket; it must answer with kindAck
-	kindCut                     // like kindMark, and the copy must end its frame
-	kindCompare                 // asks for the digests of the batch at offset
+	kindHello kind = iota + 1 // hello as JSON
+	// Data for offset, after which the disk is at seq; without data, the progress of a catch-up.
+	kindWrite
+	kindMark    // the copy now has every write up to seq, under ticket; it must answer with kindAck
+	kindCut     // like kindMark, and the copy must end its frame
+	kindCompare // asks for the digests of the batch at offset
 
 	kindPosition // position as JSON
 	kindAck      // repeats a mark
@@ -66,7 +67,8 @@ type hello struct {
 	Size    int64  `json:"size"`
 	// Repairs means that the writer understands position.Compare.
 	Repairs bool `json:"repairs,omitempty"`
-	// Acked is the last write that the copy has acknowledged in this run, or 0. Until Behind ago, there was no later one.
+	// Acked is the last write that the copy has acknowledged in this run, or 0. Until Behind ago,
+	// there was no later one.
 	Acked  uint64        `json:"acked,omitempty"`
 	Behind time.Duration `json:"behind,omitempty"`
 }
@@ -127,7 +129,8 @@ func (p *parser) next() (message, error) {
 		sent:   time.Duration(le.Uint64(h[32:])),
 	}
 	if !p.valid(m, length) {
-		return message{}, fmt.Errorf("%w: message of kind %d with %d bytes for offset %d", errProtocol, m.kind, length, m.offset)
+		return message{}, fmt.Errorf("%w: message of kind %d with %d bytes for offset %d",
+			errProtocol, m.kind, length, m.offset)
 	}
 	if int(length) > len(p.buf) {
 		p.buf = make([]byte, min(2*length, maxWrite))

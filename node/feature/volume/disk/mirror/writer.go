@@ -207,7 +207,8 @@ func (w *writer) stop(cause error) chain.Stamp {
 	}
 	if errors.Is(cause, ErrStopped) {
 		if err := w.table.save(w.d.Options); err != nil {
-			w.d.Logger.Warn("cannot save the table of chunks; the copies will compare digests after a reboot", "error", err)
+			w.d.Logger.Warn("cannot save the table of chunks; the copies will compare digests after a reboot",
+				"error", err)
 		}
 	}
 	return left
@@ -233,7 +234,8 @@ func (w *writer) report(s *state.Status) error {
 	s.Failed = s.Failed || w.broken != nil
 	for _, node := range slices.Sorted(maps.Keys(w.links)) {
 		l := w.links[node]
-		// A bad sector is a reason to fail over, but without a current copy the rest of the image is still worth serving.
+		// A bad sector is a reason to fail over, but without a current copy the rest of the image is
+		// still worth serving.
 		if w.unreadable != nil && w.d.stored.Ticket(node) != 0 && !l.silent {
 			s.Failed = true
 		}

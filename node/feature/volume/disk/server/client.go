@@ -120,8 +120,10 @@ func (c *Client) follow(ctx context.Context, disks []Disk, start func(string, *m
 		return
 	}
 	unanswered := false // the service has been started, and has not replied since
-	for pause, seen := firstRetry, time.Now(); ctx.Err() == nil; {
-		outdated, idle := false, false
+	pause := firstRetry
+	seen := time.Now()
+	for ctx.Err() == nil {
+		var outdated, idle bool
 		c.watch(ctx, disks, func(s snapshot) bool {
 			c.update(s.Disks, start)
 			c.installed = c.installed || s.Binary == binaryID()
@@ -389,7 +391,8 @@ func (c *Client) Live(ctx context.Context, id string) (Live, error) {
 	live, err := call[Live](ctx, request{Op: opLive, ID: id})
 	if err == nil {
 		use := usageOf(id)
-		live.Used, live.Total = use.used, use.total
+		live.Used = use.used
+		live.Total = use.total
 	}
 	return live, err
 }

@@ -14,8 +14,8 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 )
 
-// A connection to the control socket carries one request: a byte, which may have a descriptor attached, and a JSON value.
-// The replies are JSON values too. After an upgrade, the two ends briefly belong to different releases.
+// A connection to the control socket carries one request: a byte, which may have a descriptor attached, and a JSON
+// value. The replies are JSON values too. After an upgrade, the two ends briefly belong to different releases.
 type request struct {
 	Op string `json:"op"`
 	ID string `json:"id,omitempty"`
@@ -76,8 +76,8 @@ type view struct {
 	Unknown bool `json:"-"`
 }
 
-// send connects to the service and sends r with the given descriptors. The connection is closed when ctx ends, which the
-// caller must ensure.
+// send connects to the service and sends r with the given descriptors. The connection is closed when ctx ends, which
+// the caller must ensure.
 func send(ctx context.Context, r request, descriptors ...int) (*json.Decoder, error) {
 	conn, err := dial(ctx, r, descriptors...)
 	return json.NewDecoder(conn), err
@@ -123,8 +123,8 @@ func call[T any](ctx context.Context, r request, descriptors ...int) (result T, 
 	return receive[T](replies)
 }
 
-// Unblock makes the app's disks on this node continue without the copies that they are waiting for, and returns the number
-// of such disks. It needs root, but neither the daemon nor a master.
+// Unblock makes the app's disks on this node continue without the copies that they are waiting for, and returns the
+// number of such disks. It needs root, but neither the daemon nor a master.
 func Unblock(ctx context.Context, app string) (int, error) {
 	if !exists(runDir) {
 		return 0, nil

@@ -74,8 +74,8 @@ type device struct {
 	progress atomic.Uint64
 }
 
-// openDevice maps a device's memory, and initializes it with epoch if it is new. The pages are locked, because the kernel
-// fails a request if it must fault them in for a process that is being killed.
+// openDevice maps a device's memory, and initializes it with epoch if it is new. The pages are locked, because the
+// kernel fails a request if it must fault them in for a process that is being killed.
 func openDevice(name string, connection, memory *os.File, epoch uint64) (*device, error) {
 	info, err := memory.Stat()
 	if err == nil && info.Size() == 0 {
@@ -85,7 +85,8 @@ func openDevice(name string, connection, memory *os.File, epoch uint64) (*device
 	}
 	d := &device{name: name, connection: connection}
 	if err == nil {
-		d.memory, err = unix.Mmap(int(memory.Fd()), 0, memorySize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
+		d.memory, err = unix.Mmap(int(memory.Fd()), 0, memorySize,
+			unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("map the requests of %s: %w", name, err)
@@ -96,7 +97,8 @@ func openDevice(name string, connection, memory *os.File, epoch uint64) (*device
 		word(d.memory, formatAt).Store(memoryFormat)
 	}
 	if format := word(d.memory, formatAt).Load(); format != memoryFormat && format != watchedFormat {
-		return nil, errors.Join(fmt.Errorf("the requests of %s have the unknown format %d", name, format), unix.Munmap(d.memory))
+		unknown := fmt.Errorf("the requests of %s have the unknown format %d", name, format)
+		return nil, errors.Join(unknown, unix.Munmap(d.memory))
 	}
 	d.epoch = binary.NativeEndian.Uint64(d.memory[epochAt:])
 	return d, nil
@@ -158,14 +160,17 @@ func (d *device) serve() {
 // serveSlot first finishes the predecessor's request. A finished request is never executed again, because a later write
 // to the same block may have passed through the other slot. Only its reply is repeated, which the kernel then ignores.
 func (d *device) serveSlot(slot []byte) {
-	fd, request, answered := int(d.connection.Fd()), slot[requestAt:], word(slot, answeredAt)
+	fd := int(d.connection.Fd())
+	request := slot[requestAt:]
+	answered := word(slot, answeredAt)
 	for {
 		if binary.NativeEndian.Uint64(request[uniqueAt:]) != 0 {
 			if answered.Load() == 0 {
 				answered.Store(d.answer(slot))
 			}
 			if at := answered.Load(); at != 0 {
-				_, _ = unix.Write(fd, slot[at:][:binary.NativeEndian.Uint32(slot[at:])]) // the next read reports a broken connection
+				length := binary.NativeEndian.Uint32(slot[at:])
+				_, _ = unix.Write(fd, slot[at:][:length]) // the next read reports a broken connection
 			}
 			binary.NativeEndian.PutUint64(request[uniqueAt:], 0)
 		}
@@ -178,8 +183,11 @@ func (d *device) serveSlot(slot []byte) {
 
 // answer executes the slot's request. It returns the offset of the reply, or 0 if the request has none.
 func (d *device) answer(slot []byte) uint32 {
-	order, request := binary.NativeEndian, slot[requestAt:]
-	at, length, errno := smallReplyAt, 0, unix.Errno(0)
+	order := binary.NativeEndian
+	request := slot[requestAt:]
+	at := smallReplyAt
+	length := 0
+	errno := unix.Errno(0)
 	body := slot[smallReplyAt+replyHeader:][:128]
 	clear(body)
 	switch opcode := order.Uint32(request[opcodeAt:]); opcode {
@@ -196,7 +204,8 @@ func (d *device) answer(slot []byte) uint32 {
 				go d.broken()
 			}
 		case opcode == fuseRead:
-			at, length = readReplyAt, n
+			at = readReplyAt
+			length = n
 		case opcode == fuseWrite:
 			order.PutUint32(body, uint32(n))
 			length = 8

@@ -40,7 +40,8 @@ type dirSyncRequest struct {
 type journalWatch struct {
 	// events is the fanotify group. The kernel queues an event before the write returns, and so before its flush.
 	events *os.File
-	// set gives directories the attribute. The service cannot do that itself, because it must never wait for its own disk.
+	// set gives directories the attribute. The service cannot do that itself, because it must never
+	// wait for its own disk.
 	set    func([]handle) error
 	logger *slog.Logger
 
@@ -76,7 +77,8 @@ func (w *journalWatch) beforeFlush() {
 		case err := <-w.result:
 			w.result = nil
 			if err != nil {
-				w.logger.Warn("cannot set dirsync on a directory; a power cut may undo SQLite's last commit there", "error", err)
+				w.logger.Warn("cannot set dirsync on a directory; a power cut may undo SQLite's last commit there",
+					"error", err)
 				clear(w.known) // the next write to a journal tries again
 			}
 		case <-time.After(stuckTime):
@@ -153,7 +155,8 @@ func (k *keeper) watch(events *os.File) error {
 
 // The rest runs in the privileged steps.
 
-// newEvents creates a fanotify group. Its queue needs no limit: a flush follows every write within seconds, and empties it.
+// newEvents creates a fanotify group. Its queue needs no limit: a flush follows every write within seconds,
+// and empties it.
 func newEvents() (int, error) {
 	return unix.FanotifyInit(unix.FAN_CLOEXEC|unix.FAN_NONBLOCK|unix.FAN_REPORT_DFID_NAME|unix.FAN_UNLIMITED_QUEUE, 0)
 }
@@ -163,8 +166,8 @@ func reportWrites(events int, root string) error {
 	return unix.FanotifyMark(events, unix.FAN_MARK_ADD|unix.FAN_MARK_FILESYSTEM, unix.FAN_MODIFY, unix.AT_FDCWD, root)
 }
 
-// mountWatched mounts a disk, and has the service watch it for journals. If the kernel or the service cannot do that, all
-// directories are synced instead.
+// mountWatched mounts a disk, and has the service watch it for journals. If the kernel or the service cannot do that,
+// all directories are synced instead.
 func mountWatched(ctx context.Context, id string) error {
 	events, err := newEvents()
 	if err == nil {

@@ -161,7 +161,8 @@ func (k *keeper) open() (err error) {
 	}
 	dir := DiskDir(k.dataDir, k.id)
 	// systemd ignores a file that it already has.
-	if err := errors.Join(store(statePrefix+k.id, k.memory), os.MkdirAll(dir, 0o700), disk.SyncDir(filepath.Dir(dir))); err != nil {
+	err = errors.Join(store(statePrefix+k.id, k.memory), os.MkdirAll(dir, 0o700), disk.SyncDir(filepath.Dir(dir)))
+	if err != nil {
 		return err
 	}
 	engine, err := mirror.Open(mirror.Options{
@@ -271,10 +272,12 @@ func (k *keeper) retire(ctx context.Context, engine *mirror.Disk) {
 	_, d := k.parts()
 	limit := k.extendStop()
 	var progress uint64
-	began, moved := time.Now(), time.Now()
+	began := time.Now()
+	moved := time.Now()
 	for last := d; last != nil && wake.Sleep(ctx, 50*time.Millisecond); _, last = k.parts() {
 		if now := last.progress.Load(); now != progress || now%2 == 0 {
-			progress, moved = now, time.Now()
+			progress = now
+			moved = time.Now()
 		}
 		if time.Since(began) > limit || time.Since(moved) > stuckTime {
 			k.logger.Warn("disk was not unmounted in time; failing its requests", "disk", k.id)
@@ -342,7 +345,11 @@ func (k *keeper) attach(connection *os.File) (view, error) {
 	if err != nil {
 		return v, err
 	}
-	if err := errors.Join(store(requestsPrefix+d.name, memory), store(connectionPrefix+d.name, connection)); err != nil {
+	err = errors.Join(
+		store(requestsPrefix+d.name, memory),
+		store(connectionPrefix+d.name, connection),
+	)
+	if err != nil {
 		k.forget(requestsPrefix+d.name, connectionPrefix+d.name)
 		d.close()
 		return v, err

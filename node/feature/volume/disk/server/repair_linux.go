@@ -67,8 +67,10 @@ func repair(ctx context.Context, id string, loop *os.File, d damage, force bool)
 	if err == nil {
 		return os.Remove(damageFile(id))
 	}
-	if v, _ := ask(ctx, request{Op: opView, ID: id}); v.Device != "" { // otherwise the mirror has failed, not the repair
-		d.Failure, d.Failed = err.Error(), time.Now()
+	// Without a device, the mirror has failed, not the repair.
+	if v, _ := ask(ctx, request{Op: opView, ID: id}); v.Device != "" {
+		d.Failure = err.Error()
+		d.Failed = time.Now()
 	}
 	return errors.Join(err, d.save(id))
 }
@@ -90,7 +92,8 @@ func keep(ctx context.Context, id string, force bool) error {
 		return err
 	}
 	if len(repairs(list.History)) >= maxRepairs && !force {
-		return fmt.Errorf("it has been repaired %d times already, so the node's card or memory may be failing", maxRepairs)
+		return fmt.Errorf("it has been repaired %d times already, so the node's card or memory may be failing",
+			maxRepairs)
 	}
 	ctx, cancel := context.WithTimeout(ctx, keepTime)
 	defer cancel()
@@ -123,9 +126,11 @@ func fsck(ctx context.Context, device *os.File, force bool) error {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, "e2fsck", append(args, device.Name())...)
-	cmd.Env, cmd.ExtraFiles = append(os.Environ(), "E2FSCK_CONFIG=/proc/self/fd/3"), []*os.File{config}
+	cmd.Env = append(os.Environ(), "E2FSCK_CONFIG=/proc/self/fd/3")
+	cmd.ExtraFiles = []*os.File{config}
 	// The output names the app's files, so it goes to the journal and not into the status.
-	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+	cmd.Stdout = os.Stderr
+	cmd.Stderr = os.Stderr
 	switch err := cmd.Run(); {
 	case err == nil || cmd.ProcessState.ExitCode() == corrected:
 		return device.Sync()

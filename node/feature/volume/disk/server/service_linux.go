@@ -60,8 +60,8 @@ type service struct {
 	portProblem string
 }
 
-// Main serves the disks of a node. When ctx ends, it waits a limited time for them to be unmounted. On SIGHUP it returns
-// at once and leaves them to its successor. The process must exit when Main returns.
+// Main serves the disks of a node. When ctx ends, it waits a limited time for them to be unmounted. On SIGHUP it
+// returns at once and leaves them to its successor. The process must exit when Main returns.
 func Main(ctx context.Context, node, dataDir string, logger *slog.Logger) error {
 	restart, cancel := signal.NotifyContext(context.WithoutCancel(ctx), unix.SIGHUP)
 	defer cancel()
@@ -78,7 +78,14 @@ func Main(ctx context.Context, node, dataDir string, logger *slog.Logger) error 
 	if err := machine.LockCode(); err != nil {
 		logger.Warn("cannot lock the program in memory; disks may stall when memory is short", "error", err)
 	}
-	s := &service{node: node, dataDir: dataDir, logger: logger, ctx: restart, keepers: map[string]*keeper{}, watchers: map[chan struct{}]bool{}}
+	s := &service{
+		node:     node,
+		dataDir:  dataDir,
+		logger:   logger,
+		ctx:      restart,
+		keepers:  map[string]*keeper{},
+		watchers: map[chan struct{}]bool{},
+	}
 	_ = os.Remove(socketPath) // the predecessor's
 	control, err := net.ListenUnix("unix", &net.UnixAddr{Name: socketPath})
 	if err != nil {
@@ -126,7 +133,8 @@ func notify(message string, files ...*os.File) error {
 	for _, f := range files {
 		rights = append(rights, unix.UnixRights(int(f.Fd()))...)
 	}
-	if err := unix.Sendmsg(socket, []byte(message), rights, &unix.SockaddrUnix{Name: os.Getenv("NOTIFY_SOCKET")}, 0); err != nil {
+	systemd := &unix.SockaddrUnix{Name: os.Getenv("NOTIFY_SOCKET")}
+	if err := unix.Sendmsg(socket, []byte(message), rights, systemd, 0); err != nil {
 		return fmt.Errorf("notify systemd: %w", err)
 	}
 	return nil
@@ -163,7 +171,13 @@ func (s *service) resume(stored []*os.File) {
 		files[f.Name()] = f
 	}
 	for id := range s.wanted {
-		s.keepers[id] = &keeper{service: s, id: id, changed: make(chan struct{}, 1), memory: files[statePrefix+id], resuming: true}
+		s.keepers[id] = &keeper{
+			service:  s,
+			id:       id,
+			changed:  make(chan struct{}, 1),
+			memory:   files[statePrefix+id],
+			resuming: true,
+		}
 		s.opening.Add(1)
 		delete(files, statePrefix+id)
 	}
@@ -337,7 +351,8 @@ func (s *service) unblock(app string) (count int, err error) {
 			continue
 		}
 		if engine, _ := k.parts(); engine != nil {
-			s.logger.Warn("root has told the disk to continue without its copies and the masters", "disk", id, "app", app)
+			s.logger.Warn("root has told the disk to continue without its copies and the masters",
+				"disk", id, "app", app)
 			count++
 			err = errors.Join(err, engine.GoAlone())
 		}

@@ -131,17 +131,25 @@ func install(ctx context.Context, o installOptions) error {
 		hidden = append(hidden, unit.Quote("-"+o.DataDir+"/"+name, false))
 	}
 	fill := strings.NewReplacer(
-		"@PROGRAM@", unit.Quote(o.Program, true), "@NODE@", unit.Quote(o.Node, true), "@DATA@", unit.Quote(o.DataDir, true),
+		"@PROGRAM@", unit.Quote(o.Program, true),
+		"@NODE@", unit.Quote(o.Node, true),
+		"@DATA@", unit.Quote(o.DataDir, true),
 		"@DISKS@", unit.Quote(DiskDir(o.DataDir, ""), false), "@HIDDEN@", strings.Join(hidden, " "))
-	err := errors.Join(os.MkdirAll(DiskDir(o.DataDir, ""), 0o700), os.MkdirAll(mountRoot, 0o700), disk.SyncDir(o.DataDir))
+	err := errors.Join(
+		os.MkdirAll(DiskDir(o.DataDir, ""), 0o700),
+		os.MkdirAll(mountRoot, 0o700),
+		disk.SyncDir(o.DataDir),
+	)
 	changed := o.Restart
 	for name, text := range unitTexts() {
 		text = fill.Replace(text)
 		if old, _ := os.ReadFile(unitDir + name); string(old) != text {
-			changed, err = true, errors.Join(err, os.WriteFile(unitDir+name, []byte(text), 0o644))
+			changed = true
+			err = errors.Join(err, os.WriteFile(unitDir+name, []byte(text), 0o644))
 		}
 	}
-	// On Debian 12, a reload resets the count of starts. The daemon calls this during a crash loop, which would never end.
+	// On Debian 12, a reload resets the count of starts. The daemon calls this during a crash loop, which
+	// would never end.
 	if err == nil && changed {
 		err = unit.Reload(ctx)
 	}

@@ -30,8 +30,8 @@ import (
 
 const (
 	// features are named, because a newer mkfs.ext4 would enable some that another node's older kernel refuses.
-	features = "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file," +
-		"huge_file,dir_nlink,extra_isize,metadata_csum"
+	features = "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg," +
+		"sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum"
 	// A new image is all zeros, so its inode tables need no initialization in the background.
 	mountOptions = "errors=remount-ro,noinit_itable"
 	mountFlags   = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOATIME
@@ -221,7 +221,8 @@ func mountFUSE(connection int) (int, error) {
 		return 0, err
 	}
 	defer unix.Close(config)
-	for key, value := range map[string]int{"fd": connection, "rootmode": 100600, "user_id": 0, "group_id": 0, "max_read": maxIO} {
+	options := map[string]int{"fd": connection, "rootmode": 100600, "user_id": 0, "group_id": 0, "max_read": maxIO}
+	for key, value := range options {
 		err = errors.Join(err, unix.FsconfigSetString(config, key, strconv.Itoa(value)))
 	}
 	if err = errors.Join(err, unix.FsconfigCreate(config)); err != nil {
@@ -261,10 +262,13 @@ func openLoop(file *os.File) (loop *os.File, err error) {
 // fileSystemSize returns the size in the device's ext4 superblock, or 0 if it has none.
 func fileSystemSize(device *os.File) (int64, error) {
 	super := make([]byte, 1024)
-	if _, err := device.ReadAt(super, 1024); err != nil || binary.LittleEndian.Uint16(super[0x38:]) != unix.EXT4_SUPER_MAGIC {
+	_, err := device.ReadAt(super, 1024)
+	if err != nil || binary.LittleEndian.Uint16(super[0x38:]) != unix.EXT4_SUPER_MAGIC {
 		return 0, err
 	}
-	return (int64(binary.LittleEndian.Uint32(super[0x150:]))<<32 | int64(binary.LittleEndian.Uint32(super[4:]))) * pageSize, nil
+	blocksHigh := int64(binary.LittleEndian.Uint32(super[0x150:]))
+	blocksLow := int64(binary.LittleEndian.Uint32(super[4:]))
+	return (blocksHigh<<32 | blocksLow) * pageSize, nil
 }
 
 // grow extends a mounted disk's loop device and file system to size.
@@ -285,7 +289,8 @@ func grow(id string, size int64) error {
 	defer root.Close()
 	blocks := uint64(size / pageSize)
 	if err = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_SET_CAPACITY, 0); err == nil {
-		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, root.Fd(), resize, uintptr(unsafe.Pointer(&blocks))); errno != 0 {
+		_, _, errno := unix.Syscall(unix.SYS_IOCTL, root.Fd(), resize, uintptr(unsafe.Pointer(&blocks)))
+		if errno != 0 {
 			err = errno
 		}
 	}
@@ -304,7 +309,8 @@ func syncEvery(id string, every time.Duration) error {
 		return err
 	}
 	seconds := strconv.FormatFloat(max(every, time.Second).Seconds(), 'f', -1, 64)
-	return unit.Start("piccolo-disk-flush", "Sync Piccolo's disk "+id, []string{"/bin/sh", "-c", loop, "sh", seconds, MountDir(id), token})
+	command := []string{"/bin/sh", "-c", loop, "sh", seconds, MountDir(id), token}
+	return unit.Start("piccolo-disk-flush", "Sync Piccolo's disk "+id, command)
 }
 
 func syncFS(path string) error {
@@ -378,8 +384,8 @@ func unmount(id string, kill bool) error {
 	if err := os.RemoveAll(mountFile(id)); err != nil {
 		return err
 	}
-	// Podman must unmount its own bind mounts, which it does when a container exits. If one vanished, Podman would still
-	// count it as mounted, and start the next container on the empty directory below.
+	// Podman must unmount its own bind mounts, which it does when a container exits. If one vanished, Podman would
+	// still count it as mounted, and start the next container on the empty directory below.
 	if err := unix.Unmount(MountDir(id), unix.MNT_DETACH); err != nil && err != unix.EINVAL && err != unix.ENOENT {
 		return fmt.Errorf("unmount %s: %w", MountDir(id), err)
 	}
@@ -403,12 +409,13 @@ func mountsOf(pid, id string) []*mountinfo.Info {
 		return nil // the process has exited
 	}
 	defer f.Close()
-	mounts, _ := mountinfo.GetMountsFromReader(f, func(m *mountinfo.Info) (skip, stop bool) { return m.Source != source(id), false })
+	onlyThisDisk := func(m *mountinfo.Info) (skip, stop bool) { return m.Source != source(id), false }
+	mounts, _ := mountinfo.GetMountsFromReader(f, onlyThisDisk)
 	return mounts
 }
 
-// users returns the processes of the containers that mount a directory of the disk. It leaves out those that see the disk
-// only as a part of the host's tree, such as a monitoring agent.
+// users returns the processes of the containers that mount a directory of the disk. It leaves out those that see the
+// disk only as a part of the host's tree, such as a monitoring agent.
 func users(id string) (pids []int) {
 	entries, _ := os.ReadDir("/proc")
 	for _, e := range entries {

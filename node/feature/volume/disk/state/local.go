@@ -23,8 +23,8 @@ type Local struct {
 	// Stale means that the image may have acknowledged writes that the writer lacks. The node must keep the image as a
 	// snapshot, if it is usable, and then store false, before it accepts a writer.
 	Stale bool `json:"stale,omitempty"`
-	// Alone means that root has told the writer to stop waiting for its copies, without the masters. It lasts until they
-	// have released every ticket. If they fail over instead, the image is stale.
+	// Alone means that root has told the writer to stop waiting for its copies, without the masters. It lasts until
+	// they have released every ticket. If they fail over instead, the image is stale.
 	Alone bool `json:"alone,omitempty"`
 	// Runs counts the runs that this node has started as a writer, and Recent has the last ones. A run ends with its
 	// boot at the latest.
@@ -150,7 +150,8 @@ func (l Local) Await(node string) (Local, bool) {
 // Answer describes the newest mark that a copy has acknowledged to this run of the writer. Acknowledging a mark means
 // that the copy has every earlier write.
 type Answer struct {
-	// Marked is false if there is no such mark. Covers means that the mark follows every write of the flush in question.
+	// Marked is false if there is no such mark. Covers means that the mark follows every write of the
+	// flush in question.
 	Marked, Covers bool
 	// Age is the time since the mark was sent, by a clock that also runs during suspend.
 	Age time.Duration

@@ -51,7 +51,8 @@ type Record struct {
 	// Target is the node to which the writer is being moved. Stopping means that the disk's users must stop for it.
 	Target   string `json:"target,omitempty"`
 	Stopping bool   `json:"stopping,omitempty"`
-	// Former lists the nodes that must delete their copy. Those in Expires keep its history until then, in Unix seconds.
+	// Former lists the nodes that must delete their copy. Those in Expires keep its history until
+	// then, in Unix seconds.
 	Former  []string         `json:"former,omitempty"`
 	Expires map[string]int64 `json:"expires,omitempty"`
 }
@@ -164,8 +165,8 @@ type Status struct {
 	// Damaged lists the copies whose image differed from the writer's in the last weekly comparison. Only
 	// writers of format 2 set it.
 	Damaged []string `json:"damaged,omitempty"`
-	// While the disk is mounted, Dirs lists the requested directories that exist, and Capacity is the Size that its file
-	// system has been grown to. NearlyFull is set from 80% of the blocks or inodes, and cleared below 75%.
+	// While the disk is mounted, Dirs lists the requested directories that exist, and Capacity is the Size that its
+	// file system has been grown to. NearlyFull is set from 80% of the blocks or inodes, and cleared below 75%.
 	Dirs       []string `json:"dirs,omitempty"`
 	Capacity   int64    `json:"capacity,omitempty"`
 	NearlyFull bool     `json:"nearly_full,omitempty"`

@@ -30,7 +30,8 @@ type Facts struct {
 	// Copies is the number of copies wanted. Spare lists the nodes that could take one, best first.
 	Copies int
 	Spare  []string
-	// Filled means that the writer has created the volumes' directories. InUse means that a container may be using them.
+	// Filled means that the writer has created the volumes' directories. InUse means that a container
+	// may be using them.
 	Filled, InUse bool
 }
 
@@ -103,8 +104,8 @@ func (r *Record) Promote(node string, forked bool) {
 	}
 }
 
-// CancelMove calls off the move. If its target was added for it, that copy is the first to be deleted, because the others
-// have the history. It is for use inside Edit.
+// CancelMove calls off the move. If its target was added for it, that copy is the first to be deleted, because the
+// others have the history. It is for use inside Edit.
 func (r *Record) CancelMove(added bool) {
 	if c, ok := r.Copy(r.Target); ok && added {
 		r.Copies = slices.Insert(slices.DeleteFunc(r.Copies, func(o Copy) bool { return o == c }), 0, c)

@@ -28,7 +28,16 @@ func Fill(t testing.TB, dir string) {
 		}
 	}
 	must(os.MkdirAll(at("sub/empty"), 0o750), os.Mkdir(at("shared"), 0o755))
-	for _, name := range []string{"file", "sub/tool", "shared/plain", "--help", "a b\nc\\n", "\xff\xfe", "sub/" + strings.Repeat("long", 60)} {
+	names := []string{
+		"file",
+		"sub/tool",
+		"shared/plain",
+		"--help",
+		"a b\nc\\n",
+		"\xff\xfe",
+		"sub/" + strings.Repeat("long", 60),
+	}
+	for _, name := range names {
 		must(os.WriteFile(at(name), []byte("content of "+name), 0o640))
 	}
 	must(os.WriteFile(at("zeros"), make([]byte, 1<<20), 0o600))
@@ -36,7 +45,11 @@ func Fill(t testing.TB, dir string) {
 	must(err)
 	_, err = sparse.WriteAt([]byte("middle"), 4<<20)
 	must(err, sparse.Truncate(8<<20), sparse.Close())
-	must(os.Link(at("file"), at("sub/hard")), os.Symlink("../file", at("sub/relative")), os.Symlink("/usr/bin/python", at("absolute")))
+	must(
+		os.Link(at("file"), at("sub/hard")),
+		os.Symlink("../file", at("sub/relative")),
+		os.Symlink("/usr/bin/python", at("absolute")),
+	)
 	must(unix.Mkfifo(at("fifo"), 0o620), os.Chtimes(at("file"), time.Time{}, time.Unix(1e9, 123456789)))
 	for name, value := range map[string]string{"user.binary": "\x00\xff\n", "user.a=b%": "x", "user.empty": ""} {
 		if err := unix.Setxattr(at("file"), name, []byte(value), 0); !errors.Is(err, unix.EOPNOTSUPP) {
@@ -48,10 +61,13 @@ func Fill(t testing.TB, dir string) {
 	}
 	must(os.Chown(at("sub"), 999, 70), os.Lchown(at("absolute"), 3_000_000, 5), os.Chown(at("sub/tool"), 1000, 1000))
 	const anyone = 0xffffffff
-	acl := words(2, 7<<16|0x01, anyone, 5<<16|0x02, 1234, 5<<16|0x04, anyone, 5<<16|0x10, anyone, 0x20, anyone) // user 1234 may read
+	// User 1234 may read.
+	acl := words(2, 7<<16|0x01, anyone, 5<<16|0x02, 1234, 5<<16|0x04, anyone, 5<<16|0x10, anyone, 0x20, anyone)
+	capability := words(0x02000001, 1<<unix.CAP_NET_BIND_SERVICE, 0, 0, 0)
 	must(unix.Chmod(at("sub/tool"), 0o6755), unix.Chmod(at("sub/empty"), 0o1777),
-		unix.Setxattr(at("sub/tool"), "security.capability", words(0x02000001, 1<<unix.CAP_NET_BIND_SERVICE, 0, 0, 0), 0),
-		unix.Setxattr(at("zeros"), "system.posix_acl_access", acl, 0), unix.Setxattr(at("shared"), "system.posix_acl_default", acl, 0))
+		unix.Setxattr(at("sub/tool"), "security.capability", capability, 0),
+		unix.Setxattr(at("zeros"), "system.posix_acl_access", acl, 0),
+		unix.Setxattr(at("shared"), "system.posix_acl_default", acl, 0))
 }
 
 func words(values ...uint32) (b []byte) {
@@ -71,7 +87,8 @@ func Describe(t testing.TB, dir string) string {
 			return err
 		}
 		target, _ := os.Readlink(path) // empty for other types
-		fmt.Fprintf(&text, "%q %o %d:%d links=%d %v %q", path[len(dir):], st.Mode, st.Uid, st.Gid, st.Nlink, st.Mtim, target)
+		fmt.Fprintf(&text, "%q %o %d:%d links=%d %v %q",
+			path[len(dir):], st.Mode, st.Uid, st.Gid, st.Nlink, st.Mtim, target)
 		if d.Type().IsRegular() {
 			content, err := os.ReadFile(path)
 			if err != nil {
@@ -82,7 +99,8 @@ func Describe(t testing.TB, dir string) string {
 		buffer := make([]byte, 4096)
 		n, _ := unix.Llistxattr(path, buffer) // not every file system has attributes
 		for _, name := range slices.Sorted(strings.SplitSeq(string(buffer[:max(n, 0)]), "\x00")) {
-			if n, err := unix.Lgetxattr(path, name, buffer); err == nil && name != "security.selinux" && name != "user.piccolo.created" {
+			keep := name != "security.selinux" && name != "user.piccolo.created"
+			if n, err := unix.Lgetxattr(path, name, buffer); err == nil && keep {
 				fmt.Fprintf(&text, " %s=%x", name, buffer[:n])
 			}
 		}
