@@ -21,8 +21,8 @@ import (
 // program name of exec.
 //
 // args[0] is the binary name. An unknown flag or command is an error with a suggestion. No argument is dropped or
-// changed, except that "-ojson" becomes "-o json", "help" becomes "--help", "run SERVICE" becomes "app run SERVICE", and
-// kit.ProjectFlags before the command become its own.
+// changed, except that "-ojson" becomes "-o json", "help" becomes "--help", "run SERVICE" becomes "app run SERVICE",
+// and kit.ProjectFlags before the command become its own.
 func arrange(root *ucli.App, args []string) ([]string, error) {
 	if len(args) == 0 {
 		return args, nil
@@ -58,7 +58,12 @@ func arrange(root *ucli.App, args []string) ([]string, error) {
 func withHelp(flags []ucli.Flag) []ucli.Flag { return append(slices.Clone(flags), ucli.HelpFlag) }
 
 func newWalk(root *ucli.App) *walk {
-	w := &walk{commands: root.Commands, scopes: [][]ucli.Flag{withHelp(root.Flags)}, flags: [][]string{nil}, path: []string{root.Name}}
+	w := &walk{
+		commands: root.Commands,
+		scopes:   [][]ucli.Flag{withHelp(root.Flags)},
+		flags:    [][]string{nil},
+		path:     []string{root.Name},
+	}
 	if root.Version != "" {
 		w.scopes[0] = append(w.scopes[0], ucli.VersionFlag)
 	}

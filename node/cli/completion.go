@@ -89,13 +89,24 @@ func shells() []string { return []string{"bash", "zsh", "fish"} }
 
 func (a *app) completionCommand() kit.Command {
 	return kit.Command{
-		Path: "completion", Args: "SHELL", Synopsis: strings.Join(shells(), "|"), Usage: "print a shell completion script",
-		Examples: []string{"source <(piccolo completion bash)", "piccolo completion zsh > /usr/share/zsh/site-functions/_piccolo",
-			"piccolo completion fish > ~/.config/fish/completions/piccolo.fish"},
+		Path:     "completion",
+		Args:     "SHELL",
+		Synopsis: strings.Join(shells(), "|"),
+		Usage:    "print a shell completion script",
+		Examples: []string{
+			"source <(piccolo completion bash)",
+			"piccolo completion zsh > /usr/share/zsh/site-functions/_piccolo",
+			"piccolo completion fish > ~/.config/fish/completions/piccolo.fish",
+		},
 		Local: func(c *ucli.Context) error {
-			script, ok := map[string]string{"bash": bashCompletion, "zsh": zshCompletion, "fish": fishCompletion}[c.Args().First()]
+			script, ok := map[string]string{
+				"bash": bashCompletion,
+				"zsh":  zshCompletion,
+				"fish": fishCompletion,
+			}[c.Args().First()]
 			if !ok {
-				return api.Invalidf("unsupported shell %q", topology.Shorten(c.Args().First())).WithHint("use bash, zsh or fish")
+				return api.Invalidf("unsupported shell %q", topology.Shorten(c.Args().First())).
+					WithHint("use bash, zsh or fish")
 			}
 			_, err := fmt.Fprint(a.Streams.Out, script)
 			return err
@@ -258,7 +269,11 @@ const completionTimeout = time.Second
 var offered = lean.Regexp(`^[a-zA-Z0-9][a-zA-Z0-9._/-]*=?$`)
 
 // known fetches completion candidates from the cluster.
-func (a *app) known(ctx context.Context, w *walk, request func(context.Context, *client.HTTP) ([]string, error)) []string {
+func (a *app) known(
+	ctx context.Context,
+	w *walk,
+	request func(context.Context, *client.HTTP) ([]string, error),
+) []string {
 	s, err := settings.Resolve(w.global, a.Env.Lookup)
 	if err != nil {
 		return nil

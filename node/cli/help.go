@@ -53,7 +53,9 @@ func overview(commands []*ucli.Command) string {
 	page := "Usage: piccolo COMMAND [options] [arguments]\n\n"
 	for line := range strings.Lines(tasks) {
 		if names, description, ok := strings.Cut(line, "\t"); ok {
-			listed = append(listed, strings.FieldsFunc(names, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })...)
+			listed = append(listed, strings.FieldsFunc(names, func(r rune) bool {
+				return r == ',' || unicode.IsSpace(r)
+			})...)
 			line = fmt.Sprintf("%-27s%s", names, description)
 		}
 		page += line

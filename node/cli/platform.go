@@ -14,5 +14,6 @@ func needsLinux(system, command string) error {
 		return nil
 	}
 	return api.Invalidf("%s requires Linux, but this machine runs %s", command, system).
-		WithHint("run it on a board; from this machine, use `piccolo install` to set up boards and `piccolo login` to manage their cluster")
+		WithHint("run it on a board; " +
+			"from this machine, use `piccolo install` to set up boards and `piccolo login` to manage their cluster")
 }

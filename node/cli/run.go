@@ -37,7 +37,8 @@ func Run(ctx context.Context, args []string, s Streams, env Environment) int {
 	return newApp(s, env).run(ctx, args)
 }
 
-// ResolveLocalNames makes the whole process resolve .local names, as the machine's other programs do. Call it before Run.
+// ResolveLocalNames makes the whole process resolve .local names, as the machine's other programs do. Call it before
+// Run.
 func ResolveLocalNames() { net.DefaultResolver.Dial = avahi.Dial(avahi.Socket) }
 
 // app joins the groups of commands for one invocation.
@@ -160,7 +161,9 @@ func (a *app) resolve(c *ucli.Context) error {
 	daemon := c.Command.HelpName == "piccolo run"
 	a.board.Starting.Store(daemon)
 	dot := c.Command.HelpName == "piccolo topology show" && c.String("output") == kit.FormatDot // the only command with graph output
-	s, err := settings.Resolve(func(name string) (string, bool) { return c.String(name), c.IsSet(name) && !(dot && name == "output") }, a.Env.Lookup)
+	s, err := settings.Resolve(func(name string) (string, bool) {
+		return c.String(name), c.IsSet(name) && !(dot && name == "output")
+	}, a.Env.Lookup)
 	if err != nil && tolerant(c) {
 		// These commands must work even if the configuration is invalid.
 		a.Settings = settings.Values{"output": c.String("output")}
@@ -185,7 +188,8 @@ func (a *app) resolve(c *ucli.Context) error {
 		return api.Invalidf("flag --cluster is empty").WithHint("omit the flag to use the current cluster")
 	}
 	if own := []string{"join", "leave", "reset", "check", "recover", "login", "backup restore", "upgrade board", "upgrade ssh"}; s["cluster"] != "" && slices.Contains(own, strings.TrimPrefix(c.Command.HelpName, "piccolo ")) {
-		return api.Invalidf("%s acts on this machine and cannot be used with --cluster", c.Command.HelpName).WithHint("run it on a node of cluster %s", s["cluster"])
+		return api.Invalidf("%s acts on this machine and cannot be used with --cluster", c.Command.HelpName).
+			WithHint("run it on a node of cluster %s", s["cluster"])
 	}
 	a.Settings = s
 	return nil

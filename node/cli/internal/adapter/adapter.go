@@ -70,17 +70,26 @@ func Adapt(a *kit.Session, from op.Command) kit.Command {
 
 func TerminalOf(a *kit.Session, c *ucli.Context, conn *client.HTTP) op.Terminal {
 	return op.Terminal{
-		In: a.Streams.In, Out: a.Streams.Out, InIsTerminal: a.IsTerminal(a.Streams.In), OutIsTerminal: a.IsTerminal(a.Streams.Out),
-		Note:    func(line string) { a.Notef("%s", display.Sanitize(line)) },
-		Confirm: func(question string) error { return a.Confirm(c, display.Sanitize(question)) },
-		Show:    func(out op.Output) { a.WriteOutput(a.Streams.Err, out) },
-		Text:    (&kit.Grid{Session: a}).Cell, Password: a.ReadPassword, ReadFile: a.ReadFile,
+		In:            a.Streams.In,
+		Out:           a.Streams.Out,
+		InIsTerminal:  a.IsTerminal(a.Streams.In),
+		OutIsTerminal: a.IsTerminal(a.Streams.Out),
+		Note:          func(line string) { a.Notef("%s", display.Sanitize(line)) },
+		Confirm:       func(question string) error { return a.Confirm(c, display.Sanitize(question)) },
+		Show:          func(out op.Output) { a.WriteOutput(a.Streams.Err, out) },
+		Text:          (&kit.Grid{Session: a}).Cell,
+		Password:      a.ReadPassword,
+		ReadFile:      a.ReadFile,
 		Service: func(name string) (string, error) {
 			app, service, err := a.FindService(c.Context, conn, name)
 			return app + "/" + service, err
 		},
 		Upload: func(path, digest string, size int64) error {
-			p, blob := &imagecmd.Pusher{Session: a, Conn: conn, Pause: imagecmd.SendPause}, workload.Blob{Digest: digest, Size: size}
+			p, blob := &imagecmd.Pusher{
+				Session: a,
+				Conn:    conn,
+				Pause:   imagecmd.SendPause,
+			}, workload.Blob{Digest: digest, Size: size}
 			_, err := p.SendBlobs(c.Context, archive.Image{Blobs: []archive.Blob{{Blob: blob, Path: path}}})
 			return err
 		},
@@ -129,7 +138,13 @@ func FlagOf(f reflect.StructField) ucli.Flag {
 	switch kind := t.Kind(); {
 	case t == reflect.TypeFor[topology.Duration](), t == reflect.TypeFor[time.Duration]():
 		if d := new(kit.Days); value == "" || d.Set(value) == nil {
-			return &ucli.GenericFlag{Name: name, Aliases: short, Usage: usage, Value: d, DefaultText: cmp.Or(value, unset)}
+			return &ucli.GenericFlag{
+				Name:        name,
+				Aliases:     short,
+				Usage:       usage,
+				Value:       d,
+				DefaultText: cmp.Or(value, unset),
+			}
 		}
 	case kind == reflect.String:
 		return &ucli.StringFlag{Name: name, Aliases: short, Usage: usage, Value: value, DefaultText: unset}

@@ -19,13 +19,17 @@ func withVolume(run kit.ServerFunc) kit.ServerFunc {
 	return func(c *ucli.Context, conn *client.HTTP, args []string) error {
 		app, _, qualified := strings.Cut(args[0], "/")
 		if name := args[0]; !qualified && name != "" && name != "cluster" { // the backup commands reserve "cluster"
-			refs := volumeRefs(c.Context, conn, func(v volume.VolumeCopy) bool { return v.Volume == name || v.Ref() == name })
+			refs := volumeRefs(c.Context, conn, func(v volume.VolumeCopy) bool {
+				return v.Volume == name || v.Ref() == name
+			})
 			switch {
 			case len(refs) == 0, slices.Contains(refs, name), kit.HasApp(c.Context, conn, name):
 			case c.Command.Name == "rm": // a repeated command could find another app's volume
-				return api.NotFoundf("deleting volume %s requires its full name", name).WithHint("use %s", strings.Join(refs, " or "))
+				return api.NotFoundf("deleting volume %s requires its full name", name).
+					WithHint("use %s", strings.Join(refs, " or "))
 			case len(refs) > 1:
-				return api.Conflictf("several apps have a volume named %s", name).WithHint("use %s", strings.Join(refs, " or "))
+				return api.Conflictf("several apps have a volume named %s", name).
+					WithHint("use %s", strings.Join(refs, " or "))
 			default:
 				args[0] = refs[0]
 			}

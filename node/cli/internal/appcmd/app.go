@@ -21,24 +21,38 @@ import (
 
 func (a *Commands) AppCommands() []kit.Command {
 	return []kit.Command{{
-		Path: "app", Usage: "manage deployed apps",
-		Examples: []string{"piccolo app ls", "piccolo app show shop", "piccolo app scale shop web=3", "piccolo app rollback shop"},
+		Path:  "app",
+		Usage: "manage deployed apps",
+		Examples: []string{
+			"piccolo app ls",
+			"piccolo app show shop",
+			"piccolo app scale shop web=3",
+			"piccolo app rollback shop",
+		},
 	}, {
-		Path: "app ls", Usage: "list the apps",
+		Path:     "app ls",
+		Usage:    "list the apps",
 		Examples: []string{"piccolo app ls", "piccolo app ls -o json"},
 		Flags:    []ucli.Flag{kit.StaleFlag()},
 		Run:      a.listApps,
 	}, {
-		Path: "app show", Args: "APP", Synopsis: "[APP]", Project: true,
+		Path:     "app show",
+		Args:     "APP",
+		Synopsis: "[APP]",
+		Project:  true,
 		Usage:    "show the status of an app and its instances",
 		Examples: []string{"piccolo app show shop", "piccolo app show shop -o yaml"},
 		Flags:    []ucli.Flag{kit.StaleFlag()},
 		Run:      a.withProjectApp(0, a.showApp),
 	}, {
-		Path: "app config", Args: "APP [REVISION]", Synopsis: "[APP] [REVISION]", Project: true,
-		Usage: "print an app as a Compose file",
-		Help: "Deploying the output changes nothing. It has the values of environment variables, but only the names of secrets " +
-			"and configs. REVISION defaults to the running one.",
+		Path:     "app config",
+		Args:     "APP [REVISION]",
+		Synopsis: "[APP] [REVISION]",
+		Project:  true,
+		Usage:    "print an app as a Compose file",
+		Help: "Deploying the output changes nothing. " +
+			"It has the values of environment variables, but only the names of secrets and configs. " +
+			"REVISION defaults to the running one.",
 		Examples: []string{"piccolo app config shop > shop.yaml", "piccolo app config shop 3"},
 		Run: a.withProjectApp(1, kit.ShowPage(a.Session, appConfig, func(w io.Writer, c api.AppConfig) {
 			if c.Source != "" {
@@ -47,13 +61,19 @@ func (a *Commands) AppCommands() []kit.Command {
 			fmt.Fprint(w, display.SanitizeLines(c.Compose))
 		})),
 	}, {
-		Path: "app diff", Args: "APP [FROM] [TO]", Synopsis: "[APP] [FROM] [TO]", Project: true,
+		Path:     "app diff",
+		Args:     "APP [FROM] [TO]",
+		Synopsis: "[APP] [FROM] [TO]",
+		Project:  true,
 		Usage:    "show the values that differ between two revisions",
 		Help:     "TO defaults to the current revision, and FROM to the last revision before it that did not fail.",
 		Examples: []string{"piccolo app diff shop", "piccolo app diff shop 3 5"},
 		Run:      a.withProjectApp(2, kit.ShowPage(a.Session, appDiff, a.diffPage)),
 	}, {
-		Path: "app history", Args: "APP", Synopsis: "[APP]", Project: true,
+		Path:     "app history",
+		Args:     "APP",
+		Synopsis: "[APP]",
+		Project:  true,
 		Usage:    "list the revisions of an app and what each changed, newest first",
 		Examples: []string{"piccolo app history shop", "piccolo app history shop -o wide"},
 		Run:      a.withProjectApp(0, kit.ShowPage(a.Session, revisionsOf, a.historyPage)),
@@ -63,32 +83,52 @@ func (a *Commands) AppCommands() []kit.Command {
 // AppChangeCommands returns the app commands that also have a top-level shortcut.
 func (a *Commands) AppChangeCommands() []kit.Command {
 	return []kit.Command{{
-		Path: "app scale", Args: "APP [SERVICE=NUMBER…]", Synopsis: "[APP/]SERVICE=NUMBER…", Project: true,
-		Usage: "set the number of replicas of a service",
-		Help: "Creates a new revision. The next deploy resets the replica counts to those in the Compose file. A stopped app " +
-			"stays stopped. APP is optional if only one app has a service with that name.",
+		Path:     "app scale",
+		Args:     "APP [SERVICE=NUMBER…]",
+		Synopsis: "[APP/]SERVICE=NUMBER…",
+		Project:  true,
+		Usage:    "set the number of replicas of a service",
+		Help: "Creates a new revision. The next deploy resets the replica counts to those in the Compose file. " +
+			"A stopped app stays stopped. APP is optional if only one app has a service with that name.",
 		Examples: []string{"piccolo app scale shop/web=3", "piccolo app scale shop web=3 worker=0"},
 		Flags:    []ucli.Flag{detachFlag()},
 		Run:      a.appChange(a.scaleApp, a.unchanged),
 	}, {
-		Path: "app rollback", Args: "APP [REVISION]", Synopsis: "[APP] [REVISION]", Project: true,
+		Path:     "app rollback",
+		Args:     "APP [REVISION]",
+		Synopsis: "[APP] [REVISION]",
+		Project:  true,
 		Usage:    "roll back to an earlier revision",
-		Help:     "Deploys a copy of REVISION, by default the previous one, as a new revision. A stopped app stays stopped.",
-		Examples: []string{"piccolo app rollback shop", "piccolo app rollback shop 3", "piccolo app rollback shop --with-data"},
+		Help: "Deploys a copy of REVISION, by default the previous one, as a new revision. " +
+			"A stopped app stays stopped.",
+		Examples: []string{
+			"piccolo app rollback shop",
+			"piccolo app rollback shop 3",
+			"piccolo app rollback shop --with-data",
+		},
 		Flags: []ucli.Flag{
-			&ucli.BoolFlag{Name: "with-data", Usage: "also restore the protected volumes as that revision left them"}, kit.YesFlag(), detachFlag(),
+			&ucli.BoolFlag{Name: "with-data", Usage: "also restore the protected volumes as that revision left them"},
+			kit.YesFlag(),
+			detachFlag(),
 			&ucli.BoolFlag{Name: "dry-run", Usage: "only show the values that would change"},
 		},
 		Run: a.rollBack,
 	}, {
-		Path: "app restart", Synopsis: "[APP | [APP/]SERVICE…]", Project: true,
-		Usage: "recreate the containers of an app, or of some services",
-		Help: "Replaces the containers one at a time, like an update. New containers go to the nodes with the fewest containers, " +
-			"so a restart rebalances the app after a node returns. Instances that have data or are exclusive stay on their " +
-			"node. Files outside volumes and bind mounts are lost. " +
+		Path:     "app restart",
+		Synopsis: "[APP | [APP/]SERVICE…]",
+		Project:  true,
+		Usage:    "recreate the containers of an app, or of some services",
+		Help: "Replaces the containers one at a time, like an update. " +
+			"New containers go to the nodes with the fewest containers, " +
+			"so a restart rebalances the app after a node returns. " +
+			"Instances that have data or are exclusive stay on their node. " +
+			"Files outside volumes and bind mounts are lost. " +
 			"On a sub, restarts only the local containers, even if no master is reachable.",
 		Examples: []string{"piccolo app restart shop", "piccolo app restart shop/web", "piccolo app restart --all"},
-		Flags:    []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "all", Usage: "restart all apps that are not stopped, one at a time"}},
+		Flags: []ucli.Flag{
+			detachFlag(),
+			&ucli.BoolFlag{Name: "all", Usage: "restart all apps that are not stopped, one at a time"},
+		},
 		Local: func(c *ucli.Context) error {
 			if c.Bool("all") && a.Project.Explicit {
 				return api.Invalidf("flag --all restarts all apps, not only %s", a.Project.App).WithHint("omit it")
@@ -98,24 +138,36 @@ func (a *Commands) AppChangeCommands() []kit.Command {
 			return a.Request(c, []string{"APP", "[SERVICE…]"}, a.appChange(a.restartApp, a.unchanged))
 		},
 	}, {
-		Path: "app stop", Args: "APP [SERVICE…]", Synopsis: "[APP | [APP/]SERVICE…]", Project: true,
-		Usage: "stop an app or some services, and keep the containers",
+		Path:     "app stop",
+		Args:     "APP [SERVICE…]",
+		Synopsis: "[APP | [APP/]SERVICE…]",
+		Project:  true,
+		Usage:    "stop an app or some services, and keep the containers",
 		Help: "The next deploy starts them again.\n" +
-			"On a sub, stops only the local containers, even if no master is reachable. They stay stopped until you run " +
-			"`piccolo app start` there or the masters' plan applies again.",
+			"On a sub, stops only the local containers, even if no master is reachable. " +
+			"They stay stopped until you run `piccolo app start` there or the masters' plan applies again.",
 		Examples: []string{"piccolo app stop shop", "piccolo app stop shop/worker"},
 		Run:      a.stopApp,
 	}, {
-		Path: "app start", Args: "APP [SERVICE…]", Synopsis: "[APP | [APP/]SERVICE…]", Project: true,
-		Usage: "start a stopped app, or some services",
-		Help: "On a sub, starts only the containers that were stopped locally. With --empty, instances that are waiting for data " +
-			"on a removed node start without that data.",
+		Path:     "app start",
+		Args:     "APP [SERVICE…]",
+		Synopsis: "[APP | [APP/]SERVICE…]",
+		Project:  true,
+		Usage:    "start a stopped app, or some services",
+		Help: "On a sub, starts only the containers that were stopped locally. " +
+			"With --empty, instances that are waiting for data on a removed node start without that data.",
 		Examples: []string{"piccolo app start shop", "piccolo app start shop/worker", "piccolo app start shop --empty"},
-		Flags:    []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "empty", Usage: "start without the data that was on a removed node"}},
-		Run:      a.appChange(a.startApp, a.alreadyStarted),
+		Flags: []ucli.Flag{
+			detachFlag(),
+			&ucli.BoolFlag{Name: "empty", Usage: "start without the data that was on a removed node"},
+		},
+		Run: a.appChange(a.startApp, a.alreadyStarted),
 	}, {
-		Path: "app rm", Args: "APP", Usage: "stop and remove an app, keeping its volumes",
-		Help:     "Also deletes the app's revisions and the files that its deploys uploaded. On a terminal, prompts for confirmation.",
+		Path:  "app rm",
+		Args:  "APP",
+		Usage: "stop and remove an app, keeping its volumes",
+		Help: "Also deletes the app's revisions and the files that its deploys uploaded. " +
+			"On a terminal, prompts for confirmation.",
 		Examples: []string{"piccolo app rm shop"},
 		Flags:    []ucli.Flag{kit.YesFlag()},
 		Run:      a.removeApp,
@@ -128,7 +180,8 @@ func (a *Commands) removeApp(c *ucli.Context, conn *client.HTTP, arg []string) e
 			return err
 		}
 	}
-	return a.Change((*client.HTTP).RemoveApp, "removed", "App %s removed. Its containers are stopping; its volumes are kept.\n")(c, conn, arg)
+	return a.Change((*client.HTTP).RemoveApp, "removed", "App %s removed. Its containers are stopping; "+
+		"its volumes are kept.\n")(c, conn, arg)
 }
 
 func (a *Commands) listApps(c *ucli.Context, conn *client.HTTP, _ []string) error {
@@ -137,7 +190,9 @@ func (a *Commands) listApps(c *ucli.Context, conn *client.HTTP, _ []string) erro
 		return a.ownInstances(c, conn, "", err)
 	}
 	g := &kit.Grid{Session: a.Session, Head: []string{"APP", "REVISION", "STATE", "SERVICES", "AGE", "REASON"}}
-	g.Tint = map[int]func(string) display.Color{2: func(state string) display.Color { return appColor(workload.AppState(state)) }}
+	g.Tint = map[int]func(string) display.Color{
+		2: func(state string) display.Color { return appColor(workload.AppState(state)) },
+	}
 	for _, s := range answer.Value {
 		g.Add(s.Name, strconv.Itoa(s.Revision), s.Word(), servicesCell(s), display.Age(s.CreatedAt, a.Now()), clipText(s.Reason, 80))
 	}
@@ -168,7 +223,8 @@ func (a *Commands) stopApp(c *ucli.Context, conn *client.HTTP, arg []string) err
 	case d.Node != "":
 		return a.changedLocally(d)
 	case len(services) > 0:
-		return a.PrintLine(d, "Stopping %s of app %s. Run `piccolo app start %[2]s %[1]s` to undo this.\n", strings.Join(services, " "), d.App)
+		return a.PrintLine(d, "Stopping %s of app %s. Run `piccolo app start %[2]s %[1]s` to undo this.\n",
+			strings.Join(services, " "), d.App)
 	}
 	return a.PrintLine(d, "App %s is stopping. Run `piccolo app start %[1]s` to start it again.\n", d.App)
 }
@@ -178,7 +234,8 @@ func detachFlag() ucli.Flag {
 }
 
 func (a *Commands) appPage(w io.Writer, d api.AppDetail) {
-	fmt.Fprintf(w, "%s  %s, revision %d by %s, %s\n", a.Paint(display.Bold, display.Sanitize(d.Name)), a.Paint(appColor(workload.AppState(d.Word())), d.Word()), d.Revision, display.Sanitize(d.By), display.Ago(d.CreatedAt, a.Now()))
+	fmt.Fprintf(w, "%s  %s, revision %d by %s, %s\n",
+		a.Paint(display.Bold, display.Sanitize(d.Name)), a.Paint(appColor(workload.AppState(d.Word())), d.Word()), d.Revision, display.Sanitize(d.By), display.Ago(d.CreatedAt, a.Now()))
 	if d.Source != "" {
 		fmt.Fprintf(w, "  follows %s\n", display.Sanitize(d.Source))
 	}
@@ -193,7 +250,8 @@ func (a *Commands) appPage(w io.Writer, d api.AppDetail) {
 	}
 	for _, s := range d.Services {
 		if s.Stopped {
-			fmt.Fprintf(w, "  %s is stopped; run `piccolo app start %s %[1]s` to start it\n", display.Sanitize(s.Name), display.Sanitize(d.Name))
+			fmt.Fprintf(w, "  %s is stopped; run `piccolo app start %s %[1]s` to start it\n",
+				display.Sanitize(s.Name), display.Sanitize(d.Name))
 		}
 	}
 	a.instanceTable(d.Instances).Write(w)
@@ -214,7 +272,8 @@ func (a *Commands) endpointLines(w io.Writer, list []api.Endpoint) {
 		if len(e.Silent) > 0 {
 			on += " except " + strings.Join(e.Silent, ", ") + " (see `piccolo status`)"
 		}
-		fmt.Fprintf(w, "%s  %s on %s\n", a.Paint(display.Bold, display.Sanitize(e.URL)), display.Sanitize(e.Service), display.Sanitize(on))
+		fmt.Fprintf(w, "%s  %s on %s\n",
+			a.Paint(display.Bold, display.Sanitize(e.URL)), display.Sanitize(e.Service), display.Sanitize(on))
 		if e.Hint != "" {
 			fmt.Fprintf(w, "  %s\n", display.Sanitize(e.Hint))
 		}
@@ -267,8 +326,8 @@ func (a *Commands) scaleApp(c *ucli.Context, conn *client.HTTP, arg []string) (a
 	return conn.Scale(c.Context, app, byService)
 }
 
-// rollBack runs `app rollback`. As for `down`, a script must name the app or select the project, so that an unset variable
-// cannot roll back the app of the working directory.
+// rollBack runs `app rollback`. As for `down`, a script must name the app or select the project, so that an unset
+// variable cannot roll back the app of the working directory.
 func (a *Commands) rollBack(c *ucli.Context, conn *client.HTTP, arg []string) error {
 	apply := a.appChange(a.rollBackApp, a.unchanged)
 	switch {
@@ -296,7 +355,10 @@ func (a *Commands) rollBackApp(c *ucli.Context, conn *client.HTTP, arg []string)
 	}
 	shown := &kit.StepPrinter{Session: a.Session}
 	defer shown.Show(op.Progress{})
-	return volume.RollBackWithData.Call(op.WithProgress(c.Context, shown.Show), conn, api.RollbackRequest{App: arg[0], Revision: revision})
+	return volume.RollBackWithData.Call(op.WithProgress(c.Context, shown.Show), conn, api.RollbackRequest{
+		App:      arg[0],
+		Revision: revision,
+	})
 }
 
 func (a *Commands) startApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
@@ -332,7 +394,8 @@ func (a *Commands) restartAll(c *ucli.Context, conn *client.HTTP, _ []string) er
 		}
 		if !c.Bool("detach") {
 			if app, err = a.FollowApp(c.Context, conn, d); errors.Is(err, errDetached) {
-				a.Notef("App %s continues restarting in the background. The remaining apps were not restarted.", display.Sanitize(d.App))
+				a.Notef("App %s continues restarting in the background. The remaining apps were not restarted.",
+					display.Sanitize(d.App))
 				return kit.ExitCode(kit.ExitInterrupted)
 			} else if err != nil {
 				return err
@@ -350,7 +413,10 @@ func (a *Commands) restartAll(c *ucli.Context, conn *client.HTTP, _ []string) er
 }
 
 func (a *Commands) instanceTable(list []workload.InstanceStatus) *kit.Grid {
-	g := &kit.Grid{Session: a.Session, Head: []string{"SERVICE", "SLOT", "NODE", "STATE", "REVISION", "RESTARTS", "SINCE", "REASON"}}
+	g := &kit.Grid{
+		Session: a.Session,
+		Head:    []string{"SERVICE", "SLOT", "NODE", "STATE", "REVISION", "RESTARTS", "SINCE", "REASON"},
+	}
 	for _, i := range list {
 		g.AddValues(i.Service, slotText(i), i.NodeName, string(i.State), i.Revision, i.Restarts, i.Since, i.Reason)
 	}
@@ -380,14 +446,18 @@ func (a *Commands) ownInstances(c *ucli.Context, conn *client.HTTP, app string, 
 // changedLocally prints the result of a change that affected only this node's instances.
 func (a *Commands) changedLocally(d api.Deployment) error {
 	if d.Unkept != "" {
-		a.Notef("Warning: this change will be lost when the daemon or the node restarts: %s; run `piccolo check` to look for problems such as a full disk", display.Sanitize(d.Unkept))
+		a.Notef("Warning: this change will be lost when the daemon or the node restarts: %s; "+
+			"run `piccolo check` to look for problems such as a full disk", display.Sanitize(d.Unkept))
 	}
 	return a.Print(d, func(w io.Writer) {
 		if !d.Changed {
-			fmt.Fprintf(w, "Nothing to change on %s. Run `piccolo app show %s` to see the status of the local containers of app %s.\n", display.Sanitize(d.Node), display.Sanitize(d.App), display.Sanitize(d.App))
+			fmt.Fprintf(w, "Nothing to change on %s. "+
+				"Run `piccolo app show %s` to see the status of the local containers of app %s.\n",
+				display.Sanitize(d.Node), display.Sanitize(d.App), display.Sanitize(d.App))
 			return
 		}
-		fmt.Fprintf(w, "Applied only on %s, which is a sub, to its containers of app %s (%d). Run `piccolo app show %s` to see their status. To change all nodes, run the command on a master.\n",
+		fmt.Fprintf(w, "Applied only on %s, which is a sub, to its containers of app %s (%d). "+
+			"Run `piccolo app show %s` to see their status. To change all nodes, run the command on a master.\n",
 			display.Sanitize(d.Node), display.Sanitize(d.App), len(d.Instances), display.Sanitize(d.App))
 		for _, i := range d.Instances {
 			fmt.Fprintf(w, "  %s\n", display.Sanitize(i.ID))

@@ -29,10 +29,11 @@ func (a *Commands) AppFetchCommand() kit.Command {
 		Path:  "app fetch",
 		Args:  "APP [DIR]",
 		Usage: "get an app's project from the cluster, or compare a directory with it",
-		Help: "Writes the Compose files, env files and small text files of the running revision to a new or empty DIR. " +
+		Help: "Writes the Compose files, " +
+			"env files and small text files of the running revision to a new or empty DIR. " +
 			"Deploying them changes nothing: secrets and other files stay as they are in the cluster.\n" +
-			"If DIR has files, shows how they differ. DIR defaults to the current directory if that is empty or has " +
-			"the project, and otherwise to ./APP.",
+			"If DIR has files, shows how they differ. " +
+			"DIR defaults to the current directory if that is empty or has the project, and otherwise to ./APP.",
 		Examples: []string{"piccolo app fetch home", "piccolo app fetch home . --update"},
 		Flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "update", Usage: "apply the cluster's changes to the files that you have not edited"},

@@ -70,7 +70,8 @@ func rollbackDiff(c *ucli.Context, conn *client.HTTP, arg []string) (api.AppDiff
 
 func (a *Commands) diffPage(w io.Writer, d api.AppDiff) {
 	changes := summaryOr(d.Summary, d.Changes)
-	fmt.Fprintf(w, "App %s, revision %d to %d. Changed values: %d.\n", display.Sanitize(d.App), d.From, d.To, len(changes))
+	fmt.Fprintf(w, "App %s, revision %d to %d. Changed values: %d.\n",
+		display.Sanitize(d.App), d.From, d.To, len(changes))
 	a.diffLines(w, changes)
 }
 

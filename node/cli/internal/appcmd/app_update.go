@@ -157,7 +157,8 @@ func (a *Commands) updateAll(c *ucli.Context, conn *client.HTTP, _ []string) err
 		if s.State == imageupdate.StateOutdated {
 			outdated[s.App] = append(outdated[s.App], s.Service)
 		} else if s.Reason != "" {
-			a.Notef("Skipping %s/%s: %s.", display.Sanitize(s.App), display.Sanitize(s.Service), display.Sanitize(s.Reason))
+			a.Notef("Skipping %s/%s: %s.",
+				display.Sanitize(s.App), display.Sanitize(s.Service), display.Sanitize(s.Reason))
 		}
 	}
 
@@ -193,7 +194,11 @@ func (a *Commands) updateAll(c *ucli.Context, conn *client.HTTP, _ []string) err
 }
 
 // updateAndWait updates one app, and returns an error if its rollout fails.
-func (a *Commands) updateAndWait(c *ucli.Context, conn *client.HTTP, r imageupdate.PullRequest) (api.Deployment, error) {
+func (a *Commands) updateAndWait(
+	c *ucli.Context,
+	conn *client.HTTP,
+	r imageupdate.PullRequest,
+) (api.Deployment, error) {
 	d, err := imageupdate.Pull.Call(c.Context, conn, r)
 	if err != nil || !d.Changed || c.Bool("detach") {
 		return d, err

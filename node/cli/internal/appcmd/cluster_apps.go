@@ -19,7 +19,8 @@ import (
 func (a *Commands) deployToChildren(c *ucli.Context, conn *client.HTTP, files []string) error {
 	for _, other := range []string{"dry-run", "build", "push", "force-recreate", "wait"} {
 		if c.IsSet(other) {
-			return api.Invalidf("flags --clusters and --%s cannot be combined", other).WithHint("run `piccolo --cluster NAME deploy --%s` for a single cluster", other)
+			return api.Invalidf("flags --clusters and --%s cannot be combined", other).
+				WithHint("run `piccolo --cluster NAME deploy --%s` for a single cluster", other)
 		}
 	}
 	selector := map[string]string{}
@@ -37,12 +38,16 @@ func (a *Commands) deployToChildren(c *ucli.Context, conn *client.HTTP, files []
 		return api.Invalidf("flag --clusters deploys a whole app").WithHint("omit the services")
 	}
 	if len(read.Builds) > 0 {
-		return api.Invalidf("service %s is built from a directory that exists only on this machine", read.Builds[0].Service).WithHint("use an image that the child clusters can pull")
+		return api.Invalidf("service %s is built from a directory that exists only on this machine",
+			read.Builds[0].Service).
+			WithHint("use an image that the child clusters can pull")
 	}
 	app := workload.ClusterApp{App: read.App, Selector: selector}
 	for _, f := range read.Files {
 		if !f.Own {
-			return api.Invalidf("%s %s has an explicit name in the Compose file and could overwrite an existing one in the child clusters", f.Kind, f.Name).WithHint("remove its `name:`, or create it in each cluster with `piccolo --cluster NAME %s create`", f.Kind)
+			return api.Invalidf("%s %s has an explicit name in the Compose file and could overwrite an existing one in the child clusters", f.Kind, f.Name).
+				WithHint("remove its `name:`, or create it in each cluster with `piccolo --cluster NAME %s create`",
+					f.Kind)
 		}
 		app.Files = append(app.Files, workload.ClusterFile{Kind: f.Kind, Name: f.Name, Content: f.Content})
 	}
@@ -57,7 +62,8 @@ func (a *Commands) deployToChildren(c *ucli.Context, conn *client.HTTP, files []
 	for _, old := range before {
 		for _, was := range old.Clusters {
 			if old.Name == st.Name && !slices.ContainsFunc(st.Clusters, func(c workload.ClusterAppState) bool { return c.Cluster == was.Cluster }) {
-				a.remarks.warn("cluster " + was.Cluster + " no longer matches and will remove the app; its volumes are kept")
+				a.remarks.warn("cluster " + was.Cluster + " no longer matches and will remove the app; " +
+					"its volumes are kept")
 			}
 		}
 	}

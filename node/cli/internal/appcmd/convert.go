@@ -19,24 +19,44 @@ import (
 
 func (a *Commands) ConvertCommand() kit.Command {
 	return kit.Command{
-		Path: "convert", Args: "FILE…", Usage: "convert Kubernetes manifests to a Compose file",
+		Path:  "convert",
+		Args:  "FILE…",
+		Usage: "convert Kubernetes manifests to a Compose file",
 		Help: "Reads files, directories, or standard input (-), and prints a Compose file for one namespace.\n" +
 			"Whatever is dropped or behaves differently is listed on standard error: review it before you deploy.",
-		Examples: []string{"piccolo convert k8s/ > compose.yaml", "helm template iot ./chart | piccolo convert -p iot - > compose.yaml",
-			"kubectl kustomize apps/ | piccolo convert --namespace media - > compose.yaml"},
+		Examples: []string{
+			"piccolo convert k8s/ > compose.yaml",
+			"helm template iot ./chart | piccolo convert -p iot - > compose.yaml",
+			"kubectl kustomize apps/ | piccolo convert --namespace media - > compose.yaml",
+		},
 		Flags: []ucli.Flag{
-			&ucli.StringFlag{Name: "namespace", Aliases: []string{"n"}, Usage: "convert the objects of `NAMESPACE`, if there are several"},
-			&ucli.StringFlag{Name: "project-name", Aliases: []string{"p"}, Usage: "`NAME` of the app", DefaultText: "the namespace"},
+			&ucli.StringFlag{
+				Name:    "namespace",
+				Aliases: []string{"n"},
+				Usage:   "convert the objects of `NAMESPACE`, if there are several",
+			},
+			&ucli.StringFlag{
+				Name:        "project-name",
+				Aliases:     []string{"p"},
+				Usage:       "`NAME` of the app",
+				DefaultText: "the namespace",
+			},
 			&ucli.StringSliceFlag{Name: "skip", Usage: "leave out the object `KIND/NAME`"},
 		},
 		Local: func(c *ucli.Context) error {
 			files, err := a.readManifests(c.Args().Slice())
 			if err != nil {
-				return api.Invalidf("read manifests: %v", err).WithHint("name YAML or JSON files, a directory, or - for standard input")
+				return api.Invalidf("read manifests: %v", err).
+					WithHint("name YAML or JSON files, a directory, or - for standard input")
 			}
-			r, err := kube.Convert(c.Context, files, kube.Options{Namespace: c.String("namespace"), Name: c.String("project-name"), Skip: c.StringSlice("skip")})
+			r, err := kube.Convert(c.Context, files, kube.Options{
+				Namespace: c.String("namespace"),
+				Name:      c.String("project-name"),
+				Skip:      c.StringSlice("skip"),
+			})
 			if err != nil {
-				return api.Invalidf("%v", err).WithHint("change the input, or leave an object out with --skip KIND/NAME")
+				return api.Invalidf("%v", err).
+					WithHint("change the input, or leave an object out with --skip KIND/NAME")
 			}
 			return a.Print(r, func(w io.Writer) {
 				fmt.Fprint(w, r.Compose)
@@ -44,7 +64,8 @@ func (a *Commands) ConvertCommand() kit.Command {
 					a.Notef("note: %s", display.Sanitize(note.String()))
 				}
 				if len(r.Secrets) > 0 {
-					a.Notef("Create the secrets before you deploy. These commands copy them from Kubernetes:\n  %s", strings.Join(r.Secrets, "\n  "))
+					a.Notef("Create the secrets before you deploy. These commands copy them from Kubernetes:\n  %s",
+						strings.Join(r.Secrets, "\n  "))
 				}
 			})
 		},

@@ -27,26 +27,51 @@ import (
 
 func (a *Commands) DeployCommand() kit.Command {
 	return kit.Command{
-		Path: "deploy", Args: "[FILE…]", Synopsis: "[FILE…|DIR] [SERVICE…]", Alias: "up",
-		Usage: "deploy or update an app from a Compose file",
-		Help: "Reads the given Compose files, or the one in the current directory or above it, and deploys them as a new revision of the " +
-			"app.\nUnchanged services keep running. A revision that fails is rolled back. With SERVICE, only that service and its " +
-			"dependencies are created, updated and started.",
-		Examples: []string{"piccolo deploy", "piccolo deploy shop.yaml", "piccolo up -d", "piccolo up --no-deps --force-recreate web",
-			"piccolo deploy -f compose.yaml -f compose.prod.yaml", "piccolo deploy --dry-run",
+		Path:     "deploy",
+		Args:     "[FILE…]",
+		Synopsis: "[FILE…|DIR] [SERVICE…]",
+		Alias:    "up",
+		Usage:    "deploy or update an app from a Compose file",
+		Help: "Reads the given Compose files, or the one in the current directory or above it, " +
+			"and deploys them as a new revision of the app.\nUnchanged services keep running. " +
+			"A revision that fails is rolled back. " +
+			"With SERVICE, only that service and its dependencies are created, updated and started.",
+		Examples: []string{
+			"piccolo deploy",
+			"piccolo deploy shop.yaml",
+			"piccolo up -d",
+			"piccolo up --no-deps --force-recreate web",
+			"piccolo deploy -f compose.yaml -f compose.prod.yaml",
+			"piccolo deploy --dry-run",
 			"piccolo deploy -p shop --detach < compose.yaml -f -",
-			"piccolo deploy -p shop --from https://git.example.org/team/ops --branch main --path shop"},
+			"piccolo deploy -p shop --from https://git.example.org/team/ops --branch main --path shop",
+		},
 		Flags: slices.Concat(kit.ProjectFlags(true), []ucli.Flag{
-			&ucli.StringFlag{Name: "pull", Usage: "image pull `POLICY`: never, missing or always (resolves tags in the registry again)", DefaultText: "the file's pull_policy, or missing"},
+			&ucli.StringFlag{
+				Name:        "pull",
+				Usage:       "image pull `POLICY`: never, missing or always (resolves tags in the registry again)",
+				DefaultText: "the file's pull_policy, or missing",
+			},
 			&ucli.BoolFlag{Name: "build", Usage: "also build services that have an image name in the file"},
 			&ucli.BoolFlag{Name: "push", Usage: "push locally built images to the cluster first"},
-			&ucli.BoolFlag{Name: "dry-run", Usage: "show the changed values and lines, and what would start, stop and move, without deploying"},
+			&ucli.BoolFlag{
+				Name:  "dry-run",
+				Usage: "show the changed values and lines, and what would start, stop and move, without deploying",
+			},
 			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until the app is running"},
 			&ucli.BoolFlag{Name: "wait", Usage: "wait until the app is running, even with --detach"},
 			&ucli.BoolFlag{Name: "force-recreate", Usage: "replace the containers even if nothing has changed"},
 			&ucli.BoolFlag{Name: "no-deps", Usage: "do not deploy the dependencies of SERVICE"},
-			&ucli.StringFlag{Name: "clusters", Usage: "deploy to the child clusters whose labels match `SELECTOR`, such as site=farm, name=farm or all"},
-			&ucli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask before undoing a change made elsewhere"},
+			&ucli.StringFlag{
+				Name: "clusters",
+				Usage: "deploy to the child clusters whose labels match `SELECTOR`, such as site=farm, " +
+					"name=farm or all",
+			},
+			&ucli.BoolFlag{
+				Name:    "yes",
+				Aliases: []string{"y"},
+				Usage:   "do not ask before undoing a change made elsewhere",
+			},
 			orphansFlag(),
 		}, fileChoiceFlags(), fromFlags()),
 		Run: a.deploy,
@@ -198,7 +223,8 @@ func (a *Commands) readCompose(c *ucli.Context, conn *client.HTTP, files []strin
 			read.App.Services[i].Spec.PullPolicy = policy
 		}
 	default:
-		return read, api.Invalidf("flag --pull: invalid policy %q: must be never, missing or always", topology.Shorten(string(policy)))
+		return read, api.Invalidf("flag --pull: invalid policy %q: must be never, missing or always",
+			topology.Shorten(string(policy)))
 	}
 	return read, nil
 }
@@ -221,7 +247,8 @@ func (a *Commands) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment,
 			case d.Stopped:
 				stoppedLine(w, d.App, d.Revision)
 			case d.Changed:
-				fmt.Fprintf(w, "App %s: revision %d submitted. Run `piccolo app show %s` to see the progress.\n", display.Sanitize(d.App), d.Revision, display.Sanitize(d.App))
+				fmt.Fprintf(w, "App %s: revision %d submitted. Run `piccolo app show %s` to see the progress.\n",
+					display.Sanitize(d.App), d.Revision, display.Sanitize(d.App))
 			default:
 				fmt.Fprintf(w, "App %s is unchanged: revision %d.\n", display.Sanitize(d.App), d.Revision)
 			}
@@ -241,7 +268,8 @@ func (a *Commands) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment,
 	st, err := a.FollowApp(c.Context, conn, d)
 	switch {
 	case errors.Is(err, errDetached):
-		a.Notef("The deployment continues in the background. Run `piccolo app show %s` to see the progress.", display.Sanitize(d.App))
+		a.Notef("The deployment continues in the background. Run `piccolo app show %s` to see the progress.",
+			display.Sanitize(d.App))
 		return kit.ExitCode(kit.ExitInterrupted)
 	case err != nil:
 		return err
@@ -285,9 +313,11 @@ func (a *Commands) unchanged(d api.Deployment, now api.AppDetail) error {
 			}
 			a.endpointLines(w, now.Endpoints)
 		case workload.AppStopped:
-			fmt.Fprintf(w, "App %s is unchanged and stopped. Run `piccolo app start %s` to start it.\n", display.Sanitize(d.App), display.Sanitize(d.App))
+			fmt.Fprintf(w, "App %s is unchanged and stopped. Run `piccolo app start %s` to start it.\n",
+				display.Sanitize(d.App), display.Sanitize(d.App))
 		default:
-			fmt.Fprintf(w, "App %s is unchanged: revision %d, %s.\n", display.Sanitize(d.App), d.Revision, a.Paint(appColor(st.State), string(st.State)))
+			fmt.Fprintf(w, "App %s is unchanged: revision %d, %s.\n",
+				display.Sanitize(d.App), d.Revision, a.Paint(appColor(st.State), string(st.State)))
 		}
 	})
 	if err != nil {
@@ -306,7 +336,8 @@ func (a *Commands) alreadyStarted(d api.Deployment, now api.AppDetail) error {
 }
 
 func stoppedLine(w io.Writer, app string, revision int) {
-	fmt.Fprintf(w, "App %s is stopped. Run `piccolo app start %s` to start it at revision %d.\n", display.Sanitize(app), display.Sanitize(app), revision)
+	fmt.Fprintf(w, "App %s is stopped. Run `piccolo app start %s` to start it at revision %d.\n",
+		display.Sanitize(app), display.Sanitize(app), revision)
 }
 
 func (a *Commands) settledLine(w io.Writer, st workload.AppStatus) {
@@ -316,11 +347,13 @@ func (a *Commands) settledLine(w io.Writer, st workload.AppStatus) {
 	}
 	switch st.State {
 	case workload.AppRunning:
-		fmt.Fprintf(w, "App %s is running: revision %d, %d of %d instances are ready.\n", display.Sanitize(st.Name), st.Revision, good, wanted)
+		fmt.Fprintf(w, "App %s is running: revision %d, %d of %d instances are ready.\n",
+			display.Sanitize(st.Name), st.Revision, good, wanted)
 	case workload.AppStopped:
 		stoppedLine(w, st.Name, st.Revision)
 	default:
-		fmt.Fprintf(w, "App %s: %s, %d of %d instances are ready.\n", display.Sanitize(st.Name), a.Paint(appColor(st.State), string(st.State)), good, wanted)
+		fmt.Fprintf(w, "App %s: %s, %d of %d instances are ready.\n",
+			display.Sanitize(st.Name), a.Paint(appColor(st.State), string(st.State)), good, wanted)
 	}
 }
 
@@ -333,15 +366,20 @@ func SettledError(st workload.AppStatus) error {
 	}
 	switch v, _ := Verdict(st, nil); {
 	case v == workload.VerdictRolledBack && st.RestartFailed():
-		return api.Conflictf("the restart of app %s failed and was undone; revision %d is running: %s", st.Name, st.Running, why).WithHint("%s", hint)
+		return api.Conflictf("the restart of app %s failed and was undone; revision %d is running: %s",
+			st.Name, st.Running, why).
+			WithHint("%s", hint)
 	case v == workload.VerdictRolledBack:
-		return api.Conflictf("revision %d of app %s failed and was rolled back to revision %d: %s", st.Revision, st.Name, st.Running, why).WithHint("%s", hint)
+		return api.Conflictf("revision %d of app %s failed and was rolled back to revision %d: %s",
+			st.Revision, st.Name, st.Running, why).
+			WithHint("%s", hint)
 	case v == workload.VerdictFailed && st.RestartFailed():
 		return api.Conflictf("the restart of app %s failed: %s", st.Name, why).WithHint("%s", hint)
 	case v == workload.VerdictFailed:
 		return api.Conflictf("revision %d of app %s failed: %s", st.Revision, st.Name, why).WithHint("%s", hint)
 	case v == workload.VerdictDegraded:
-		return api.Unavailablef("app %s: %s", st.Name, cmp.Or(st.Reason, "not all instances are ready")).WithHint("run `piccolo app show %s` for details", st.Name)
+		return api.Unavailablef("app %s: %s", st.Name, cmp.Or(st.Reason, "not all instances are ready")).
+			WithHint("run `piccolo app show %s` for details", st.Name)
 	}
 	return nil
 }
@@ -354,7 +392,9 @@ func remedy(st workload.AppStatus) string {
 		retry = "restart it again"
 	}
 	causes := map[workload.ReasonCode]error{
-		workload.ReasonPullNoRegistry: podman.ErrNoRegistry, workload.ReasonPullLimit: podman.ErrPullLimit, workload.ReasonPullBadTLS: podman.ErrBadTLS,
+		workload.ReasonPullNoRegistry: podman.ErrNoRegistry,
+		workload.ReasonPullLimit:      podman.ErrPullLimit,
+		workload.ReasonPullBadTLS:     podman.ErrBadTLS,
 	}
 	if cause := causes[st.Why().Code]; cause != nil {
 		return podman.Hint(cause) + "; then " + retry
@@ -500,7 +540,11 @@ func makeDirs(dirs []string) error {
 			continue
 		}
 		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return &api.Error{Kind: api.KindInvalid, Message: fmt.Sprintf("cannot create bind mount directory %s: %v", dir, err), Err: err}
+			return &api.Error{
+				Kind:    api.KindInvalid,
+				Message: fmt.Sprintf("cannot create bind mount directory %s: %v", dir, err),
+				Err:     err,
+			}
 		}
 	}
 	return nil

@@ -57,7 +57,8 @@ func (a *Commands) build(ctx context.Context, conn *client.HTTP, app workload.Ap
 			if b.Platform != "" && !strings.HasPrefix(b.Platform+"/", "linux/"+runtime.GOARCH+"/") {
 				hint += "; for " + b.Platform + ", RUN instructions require qemu-user-static on this machine"
 			}
-			return api.Invalidf("cannot build the image of %s: %s build failed: %w", b.Service, program, err).WithHint("%s", hint)
+			return api.Invalidf("cannot build the image of %s: %s build failed: %w", b.Service, program, err).
+				WithHint("%s", hint)
 		}
 		if err := a.pushFrom(ctx, conn, program, b.Image); err != nil {
 			return err
@@ -73,13 +74,16 @@ func builder() (string, error) {
 		}
 	}
 	return "", api.Invalidf("cannot build the images in the Compose file: neither podman nor docker is installed").
-		WithHint("deploy from a machine with Podman or Docker; or build there, run `piccolo image push NAME`, and replace build: with image: NAME")
+		WithHint("deploy from a machine with Podman or Docker; " +
+			"or build there, run `piccolo image push NAME`, and replace build: with image: NAME")
 }
 
 // DefaultPlatform returns the most common platform of the nodes that a service may run on. It returns "" if one of them
 // has this machine's architecture, which needs no emulation.
 func DefaultPlatform(p workload.Placement, nodes []topology.Node) (best string) {
-	allowed := slices.DeleteFunc(slices.Clone(nodes), func(n topology.Node) bool { return n.Platform.Arch == "" || !placement.Permits(p, n) })
+	allowed := slices.DeleteFunc(slices.Clone(nodes), func(n topology.Node) bool {
+		return n.Platform.Arch == "" || !placement.Permits(p, n)
+	})
 	if len(allowed) == 0 { // its node may join later
 		allowed = nodes
 	}
@@ -108,7 +112,8 @@ func FitsNodes(b compose.Build, archs []string) error {
 		return nil
 	}
 	slices.Sort(archs)
-	return api.Invalidf("the image of %s would be built for %s, but the nodes are linux/%s", b.Service, platform, strings.Join(slices.Compact(archs), ", linux/")).
+	return api.Invalidf("the image of %s would be built for %s, but the nodes are linux/%s",
+		b.Service, platform, strings.Join(slices.Compact(archs), ", linux/")).
 		WithHint("remove the service's platform, or set it to linux/%s", archs[0])
 }
 
@@ -219,7 +224,12 @@ func (a *Commands) pushFrom(ctx context.Context, conn *client.HTTP, from, image 
 
 // deployPushed deploys an app. If push is set, it also pushes local images that no registry could resolve, and then
 // deploys again.
-func (a *Commands) deployPushed(ctx context.Context, conn *client.HTTP, app workload.App, push bool) (api.Deployment, error) {
+func (a *Commands) deployPushed(
+	ctx context.Context,
+	conn *client.HTTP,
+	app workload.App,
+	push bool,
+) (api.Deployment, error) {
 	if push {
 		if err := a.pushBuilt(ctx, conn, app); err != nil {
 			return api.Deployment{}, err
@@ -254,9 +264,12 @@ func (a *Commands) CheckLocalOnly(ctx context.Context, d api.Deployment, i workl
 	r, err := workload.ParseImageRef(i.Image)
 	unknown := slices.Contains(d.Loose, i.Image) || strings.HasPrefix(i.Image, "localhost/")
 	if i.Revision != d.Revision || i.State != workload.StateBackOff || i.Container != "" || err != nil || r.Digest != "" || !unknown || !notFetched(i.Why().Code) ||
-		!slices.ContainsFunc(imagecmd.Engines(a.Session), func(e imagecmd.Engine) bool { return e.Built(ctx, i.Image) }) {
+		!slices.ContainsFunc(imagecmd.Engines(a.Session), func(e imagecmd.Engine) bool {
+			return e.Built(ctx, i.Image)
+		}) {
 		return nil
 	}
-	return api.NotFoundf("image %s exists only on this machine: run `piccolo image push %s`", display.Sanitize(i.Image), display.Sanitize(i.Image)).
+	return api.NotFoundf("image %s exists only on this machine: run `piccolo image push %s`",
+		display.Sanitize(i.Image), display.Sanitize(i.Image)).
 		WithHint("run `piccolo deploy --push` to push and deploy in one step")
 }

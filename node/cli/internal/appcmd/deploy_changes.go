@@ -138,19 +138,20 @@ func (a *Commands) changeLines(w io.Writer, now api.AppDetail, succeeded bool) [
 	})
 }
 
-// appAfterChange returns the app for the description of a change, or zero if it cannot be read. During a deploy, it also
-// collects the app's notes.
+// appAfterChange returns the app for the description of a change, or zero if it cannot be read. During a deploy, it
+// also collects the app's notes.
 func (a *Commands) appAfterChange(ctx context.Context, conn *client.HTTP, name string) api.AppDetail {
 	now, _ := conn.App(ctx, name) // the change has succeeded anyway
 	a.noteAnonymousVolumes(now.Value)
 	return now.Value
 }
 
-// serviceAndSlot matches an instance ID without its app. The slot of a global service is a node ID, and is not captured.
+// serviceAndSlot matches an instance ID without its app. The slot of a global service is a node ID, and is not
+// captured.
 var serviceAndSlot = lean.Regexp(`^(.+?)-(?:n-[0-9a-f]{12}|(\d+))-[0-9a-f]{8}$`)
 
-// plannedName returns the name of an instance in the dry run of a deploy, such as web/1. It returns the ID if the output
-// is wide, or if the instance's owner is another app.
+// plannedName returns the name of an instance in the dry run of a deploy, such as web/1. It returns the ID if the
+// output is wide, or if the instance's owner is another app.
 func (a *Commands) plannedName(deployed, owner, id string) string {
 	parts := serviceAndSlot.FindStringSubmatch(strings.TrimPrefix(id, deployed+"-"))
 	if parts == nil || a.Wide() || cmp.Or(owner, deployed) != deployed {

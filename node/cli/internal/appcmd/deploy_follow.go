@@ -44,13 +44,22 @@ type following struct {
 // FollowApp shows the progress of an app until it settles: as a live table on a terminal, otherwise as one line per
 // change.
 func (a *Commands) FollowApp(ctx context.Context, conn *client.HTTP, d api.Deployment) (workload.AppStatus, error) {
-	f := &following{app: a, conn: conn, deployed: d, want: d, instances: map[string]workload.InstanceStatus{}, progress: a.NewRolloutProgress()}
+	f := &following{
+		app:       a,
+		conn:      conn,
+		deployed:  d,
+		want:      d,
+		instances: map[string]workload.InstanceStatus{},
+		progress:  a.NewRolloutProgress(),
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	f.expiry = time.AfterFunc(math.MaxInt64, func() { cancel(errSettled) })
 	defer f.expiry.Stop()
 	stop := f.progress.watchPulls(ctx, conn, d.App)
-	err := conn.Watch(ctx, []string{feed.KindApp, feed.KindInstance}, "", func(ch feed.Change) error { return f.change(ctx, ch) })
+	err := conn.Watch(ctx, []string{feed.KindApp, feed.KindInstance}, "", func(ch feed.Change) error {
+		return f.change(ctx, ch)
+	})
 	stop()
 	switch {
 	case errors.Is(err, errSettled), context.Cause(ctx) == errSettled:
@@ -73,7 +82,9 @@ func (f *following) change(ctx context.Context, ch feed.Change) error {
 			break
 		}
 		// A master that has just started may not list any apps yet.
-		_, err := kit.RetryUnavailable(ctx, func() (client.Answer[api.AppDetail], error) { return f.conn.App(ctx, f.want.App) })
+		_, err := kit.RetryUnavailable(ctx, func() (client.Answer[api.AppDetail], error) {
+			return f.conn.App(ctx, f.want.App)
+		})
 		if kit.NotFound(err) {
 			return f.removed()
 		} else if err != nil {
@@ -114,7 +125,10 @@ func (f *following) change(ctx context.Context, ch feed.Change) error {
 	case f.status.Revision > f.want.Revision && strings.HasSuffix(f.status.By, auth.Parent("").String()): // the parent cluster's revision was waiting for this change
 		f.want.Revision = f.status.Revision
 	case f.status.Revision != f.want.Revision:
-		return &api.Error{Kind: api.KindConflict, Message: fmt.Sprintf("revision %d of app %s was deployed in the meantime", f.status.Revision, f.want.App)}
+		return &api.Error{
+			Kind:    api.KindConflict,
+			Message: fmt.Sprintf("revision %d of app %s was deployed in the meantime", f.status.Revision, f.want.App),
+		}
 	case v != workload.VerdictPending:
 		return errSettled
 	case again > 0:

@@ -14,13 +14,23 @@ import (
 // fromFlags returns the flags of `deploy` that describe a source.
 func fromFlags() []ucli.Flag {
 	return []ucli.Flag{
-		&ucli.StringFlag{Name: "from", Usage: "deploy from the Git repository or archive at this HTTPS `URL`, and keep deploying its changes"},
-		&ucli.StringFlag{Name: "branch", Usage: "with --from: `NAME` of the branch or tag", DefaultText: "the default branch"},
+		&ucli.StringFlag{
+			Name:  "from",
+			Usage: "deploy from the Git repository or archive at this HTTPS `URL`, and keep deploying its changes",
+		},
+		&ucli.StringFlag{
+			Name:        "branch",
+			Usage:       "with --from: `NAME` of the branch or tag",
+			DefaultText: "the default branch",
+		},
 		&ucli.StringFlag{Name: "path", Usage: "with --from: the `DIR` of the Compose file in the repository"},
 		&ucli.StringFlag{Name: "secret", Usage: "with --from: `NAME` of the secret with a token or USER:PASSWORD"},
 		&ucli.DurationFlag{Name: "every", Usage: "with --from: `DURATION` between fetches", DefaultText: "5m"},
 		&ucli.BoolFlag{Name: "trusted", Usage: "with --from: give later commits the rights of an administrator"},
-		&ucli.BoolFlag{Name: "exec", Usage: "with --from: let later commits change writable project paths and exec rules"},
+		&ucli.BoolFlag{
+			Name:  "exec",
+			Usage: "with --from: let later commits change writable project paths and exec rules",
+		},
 	}
 }
 
@@ -35,7 +45,8 @@ func (a *Commands) deployFrom(c *ucli.Context, conn *client.HTTP, files []string
 		return api.Invalidf("flag --pull must be always when deploying from Git")
 	}
 	if !c.IsSet("from") || !c.IsSet("project-name") || len(files) > 0 {
-		return api.Invalidf("deploying from Git needs --from and -p, and takes no file").WithHint("run `piccolo deploy -p APP --from URL`")
+		return api.Invalidf("deploying from Git needs --from and -p, and takes no file").
+			WithHint("run `piccolo deploy -p APP --from URL`")
 	}
 	choices, err := fileChoices(c, conn)
 	if err != nil {

@@ -49,7 +49,11 @@ func (a *Commands) pushLayers(ctx context.Context, conn *client.HTTP, read *comp
 }
 
 // packLayers writes the blobs of a directory's image to dir.
-func packLayers(ctx context.Context, dir string, l compose.Layered) (image archive.Image, list workload.Layers, err error) {
+func packLayers(
+	ctx context.Context,
+	dir string,
+	l compose.Layered,
+) (image archive.Image, list workload.Layers, err error) {
 	add := func(mediaType string, write func(io.Writer) error) (descriptor string, err error) {
 		sum := sha256.New()
 		file, err := imagecmd.SaveTo(dir, func(w io.Writer) error {
@@ -61,7 +65,10 @@ func packLayers(ctx context.Context, dir string, l compose.Layered) (image archi
 			return "", err
 		}
 		image.Digest = fmt.Sprintf("sha256:%x", sum.Sum(nil)) // the manifest is last
-		image.Blobs = append(image.Blobs, archive.Blob{Blob: workload.Blob{Digest: image.Digest, Size: info.Size()}, Path: file})
+		image.Blobs = append(image.Blobs, archive.Blob{
+			Blob: workload.Blob{Digest: image.Digest, Size: info.Size()},
+			Path: file,
+		})
 		return fmt.Sprintf(`{"mediaType":"application/vnd.oci.image.%s","digest":%q,"size":%d}`, mediaType, image.Digest, info.Size()), nil
 	}
 	text := func(format string, args ...any) func(io.Writer) error {

@@ -89,7 +89,9 @@ func (p *rolloutProgress) watchPulls(ctx context.Context, conn op.Doer, app stri
 func (p *rolloutProgress) pulling() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.instances, func(i workload.InstanceStatus) bool { return i.State == workload.StatePulling })
+	return slices.ContainsFunc(p.instances, func(i workload.InstanceStatus) bool {
+		return i.State == workload.StatePulling
+	})
 }
 
 func (p *rolloutProgress) show(last bool) {
@@ -100,11 +102,13 @@ func (p *rolloutProgress) show(last bool) {
 	for _, s := range p.status.Services {
 		width = max(width, len(s.Name))
 	}
-	page, tail := display.Sanitize(fmt.Sprintf("%s: revision %d is %s", p.status.Name, p.status.Revision, p.status.State))+"\n", ""
+	page, tail := display.Sanitize(fmt.Sprintf("%s: revision %d is %s",
+		p.status.Name, p.status.Revision, p.status.State))+"\n", ""
 	crowded := p.screen.Rows() > 0 && len(p.status.Services) >= p.screen.Rows()
 	for _, s := range p.status.Services {
 		ready, activity, delayed := p.describe(s.Name)
-		line := display.Sanitize(fmt.Sprintf("%-*s  %d/%d  %s", width, s.Name, min(ready, s.Wanted), s.Wanted, activity))
+		line := display.Sanitize(fmt.Sprintf("%-*s  %d/%d  %s",
+			width, s.Name, min(ready, s.Wanted), s.Wanted, activity))
 		if crowded && ready >= s.Wanted { // truncation should hide only what is finished
 			tail += line + "\n"
 		} else {
@@ -161,7 +165,11 @@ func urgency(i workload.InstanceStatus) int {
 		return 0
 	}
 	return 2 + slices.Index([]workload.InstanceState{
-		workload.StatePending, workload.StatePulling, workload.StateUnhealthy, workload.StateBackOff, workload.StateFailed,
+		workload.StatePending,
+		workload.StatePulling,
+		workload.StateUnhealthy,
+		workload.StateBackOff,
+		workload.StateFailed,
 	}, i.State)
 }
 

@@ -79,14 +79,21 @@ func (a *Commands) planFiles(c *ucli.Context, conn *client.HTTP, read *compose.R
 }
 
 // sendFiles copies the first contents of large paths, and the edits of the others, to the nodes.
-func (a *Commands) sendFiles(ctx context.Context, conn *client.HTTP, app workload.App, imports []compose.Import, d *deploy.Deliveries) error {
+func (a *Commands) sendFiles(
+	ctx context.Context,
+	conn *client.HTTP,
+	app workload.App,
+	imports []compose.Import,
+	d *deploy.Deliveries,
+) error {
 	if err := a.importFiles(ctx, conn, app, imports); err != nil {
 		return err
 	}
 	return d.Send(ctx)
 }
 
-// MayImport returns the denial that importFiles would meet, so that a dry run gives it too and a deploy changes nothing.
+// MayImport returns the denial that importFiles would meet, so that a dry run gives it too and a deploy changes
+// nothing.
 func MayImport(ctx context.Context, conn op.Doer, imports []compose.Import) error {
 	if len(imports) == 0 {
 		return nil
@@ -96,14 +103,21 @@ func MayImport(ctx context.Context, conn op.Doer, imports []compose.Import) erro
 		return err
 	}
 	return &api.Error{
-		Kind: api.KindDenied, Err: auth.ErrDenied,
-		Message: fmt.Sprintf("cannot copy %s: it exceeds %d KiB, and %s lacks %s", imports[0].Source, workload.MaxFileBytes>>10, session.User, volume.Fill.Needs),
-		Hint:    "deploy once as an administrator, or as an operator with --exec",
+		Kind: api.KindDenied,
+		Err:  auth.ErrDenied,
+		Message: fmt.Sprintf("cannot copy %s: it exceeds %d KiB, and %s lacks %s",
+			imports[0].Source, workload.MaxFileBytes>>10, session.User, volume.Fill.Needs),
+		Hint: "deploy once as an administrator, or as an operator with --exec",
 	}
 }
 
 // importFiles copies large project files to the nodes on which a dry run places their services.
-func (a *Commands) importFiles(ctx context.Context, conn *client.HTTP, app workload.App, imports []compose.Import) error {
+func (a *Commands) importFiles(
+	ctx context.Context,
+	conn *client.HTTP,
+	app workload.App,
+	imports []compose.Import,
+) error {
 	shown := &kit.StepPrinter{Session: a.Session}
 	defer shown.Show(op.Progress{})
 	app.Protections = nil // a protected volume is created where its files are
@@ -119,7 +133,8 @@ func (a *Commands) importFiles(ctx context.Context, conn *client.HTTP, app workl
 			return ok && m.App == app.Name && m.To != "" && !strings.Contains(hash, "-")
 		})
 		if at < 0 {
-			return api.Conflictf("cannot copy %s: no node would start service %s", i.Source, i.Service).WithHint("run `piccolo deploy --dry-run` to see why")
+			return api.Conflictf("cannot copy %s: no node would start service %s", i.Source, i.Service).
+				WithHint("run `piccolo deploy --dry-run` to see why")
 		}
 		if err := sendImport(op.WithProgress(ctx, shown.Show), conn, d.Moves[at], i); err != nil {
 			return err
@@ -141,7 +156,13 @@ func sendImport(ctx context.Context, conn *client.HTTP, to placement.Move, i com
 		_ = w.CloseWithError(err)
 		packed <- err
 	}()
-	_, err := volume.Fill.Call(ctx, conn, volume.FillRequest{App: to.App, Name: i.Name, Node: to.To, MiB: int(i.Bytes >> 20), From: r})
+	_, err := volume.Fill.Call(ctx, conn, volume.FillRequest{
+		App:  to.App,
+		Name: i.Name,
+		Node: to.To,
+		MiB:  int(i.Bytes >> 20),
+		From: r,
+	})
 	_ = r.Close()
 	if cause := <-packed; cause != nil && !errors.Is(cause, io.ErrClosedPipe) {
 		return api.Invalidf("cannot copy %s: %w", i.Source, cause)

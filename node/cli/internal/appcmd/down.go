@@ -17,8 +17,8 @@ import (
 // downTimeout limits the wait for the containers of a removed app.
 const downTimeout = 5 * time.Minute
 
-// awaitRemoval waits until no reachable node has an instance of a removed app. Scripts written for Docker Compose rely on
-// that, for example to copy a volume after `down`.
+// awaitRemoval waits until no reachable node has an instance of a removed app. Scripts written for Docker Compose rely
+// on that, for example to copy a volume after `down`.
 func (a *Commands) awaitRemoval(ctx context.Context, conn *client.HTTP, name string) error {
 	limited, cancel := context.WithTimeout(ctx, downTimeout)
 	defer cancel()
@@ -47,5 +47,6 @@ func (a *Commands) awaitRemoval(ctx context.Context, conn *client.HTTP, name str
 	case errors.Is(err, errSettled) || err != nil && kit.Classify(err).Kind == api.KindDenied: // the user may not read instances
 		return nil
 	}
-	return api.Unavailablef("app %s is removed, but its containers may still be stopping", display.Sanitize(name)).WithHint("run `piccolo ps` to see them")
+	return api.Unavailablef("app %s is removed, but its containers may still be stopping", display.Sanitize(name)).
+		WithHint("run `piccolo ps` to see them")
 }

@@ -20,18 +20,31 @@ func (a *Commands) FileCommands() []kit.Command {
 	secret, config := workload.KindSecret, workload.KindConfig
 	return []kit.Command{
 		{
-			Path: "secret", Usage: "manage secrets for containers",
-			Help:     "A secret is encrypted in the store and sent only to nodes whose containers use it, where it is mounted from memory.",
-			Examples: []string{"piccolo secret create db-password < password.txt", "piccolo secret ls", "piccolo secret rm db-password"},
+			Path:  "secret",
+			Usage: "manage secrets for containers",
+			Help: "A secret is encrypted in the store and sent only to nodes whose containers use it, " +
+				"where it is mounted from memory.",
+			Examples: []string{
+				"piccolo secret create db-password < password.txt",
+				"piccolo secret ls",
+				"piccolo secret rm db-password",
+			},
 		},
 		a.fileCreateCommand(secret), a.fileListCommand(secret), a.fileRemoveCommand(secret),
 		{
-			Path: "config", Usage: "manage configuration files for containers",
-			Examples: []string{"piccolo config create nginx-conf nginx.conf", "piccolo config ls", "piccolo config show nginx-conf"},
+			Path:  "config",
+			Usage: "manage configuration files for containers",
+			Examples: []string{
+				"piccolo config create nginx-conf nginx.conf",
+				"piccolo config ls",
+				"piccolo config show nginx-conf",
+			},
 		},
 		a.fileCreateCommand(config), a.fileListCommand(config),
 		{
-			Path: "config show", Args: "NAME", Usage: "print a config",
+			Path:     "config show",
+			Args:     "NAME",
+			Usage:    "print a config",
 			Examples: []string{"piccolo config show nginx-conf"},
 			Run: kit.ShowPage(a.Session, kit.ByName((*client.HTTP).Config), func(w io.Writer, f workload.File) {
 				_, _ = w.Write(f.Content) // writing to a buffer cannot fail
@@ -43,10 +56,16 @@ func (a *Commands) FileCommands() []kit.Command {
 
 func (a *Commands) fileCreateCommand(kind workload.FileKind) kit.Command {
 	return kit.Command{
-		Path: string(kind) + " create", Args: "NAME [FILE]", Usage: "create or update a " + string(kind),
-		Help: fmt.Sprintf("Reads up to %d KiB from FILE or standard input. Services that use the %s are updated with the new content.",
+		Path:  string(kind) + " create",
+		Args:  "NAME [FILE]",
+		Usage: "create or update a " + string(kind),
+		Help: fmt.Sprintf("Reads up to %d KiB from FILE or standard input. "+
+			"Services that use the %s are updated with the new content.",
 			workload.MaxFileBytes>>10, kind),
-		Examples: []string{fmt.Sprintf("piccolo %s create NAME FILE", kind), fmt.Sprintf("printf %%s hunter2 | piccolo %s create NAME", kind)},
+		Examples: []string{
+			fmt.Sprintf("piccolo %s create NAME FILE", kind),
+			fmt.Sprintf("printf %%s hunter2 | piccolo %s create NAME", kind),
+		},
 		Run: func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			content, err := a.ReadFile(arg[1])
 			if err != nil {
@@ -59,14 +78,16 @@ func (a *Commands) fileCreateCommand(kind workload.FileKind) kit.Command {
 			return a.Print(f, func(w io.Writer) {
 				switch {
 				case f.Replaced:
-					fmt.Fprintf(w, "Saved %s %s (%d bytes), replacing its earlier content.\n", kind, display.Sanitize(f.Name), f.Bytes)
+					fmt.Fprintf(w, "Saved %s %s (%d bytes), replacing its earlier content.\n",
+						kind, display.Sanitize(f.Name), f.Bytes)
 				case f.Changed:
 					fmt.Fprintf(w, "Saved %s %s (%d bytes).\n", kind, display.Sanitize(f.Name), f.Bytes)
 				default:
 					fmt.Fprintf(w, "The %s %s is unchanged.\n", kind, display.Sanitize(f.Name))
 				}
 				for _, app := range f.Updated {
-					fmt.Fprintf(w, "App %[1]s restarts the services that use it. Run `piccolo app show %[1]s` to see the progress.\n", display.Sanitize(app))
+					fmt.Fprintf(w, "App %[1]s restarts the services that use it. "+
+						"Run `piccolo app show %[1]s` to see the progress.\n", display.Sanitize(app))
 				}
 			})
 		},
@@ -80,7 +101,8 @@ func (a *Commands) fileListCommand(kind workload.FileKind) kit.Command {
 		return slices.DeleteFunc(files, func(f workload.File) bool { return f.Project && !all }), err
 	}
 	return kit.Command{
-		Path: string(kind) + " ls", Usage: fmt.Sprintf("list the %ss without their content", kind),
+		Path:  string(kind) + " ls",
+		Usage: fmt.Sprintf("list the %ss without their content", kind),
 		Run: kit.ShowTable(a.Session, kit.Live(list), fmt.Sprintf("No %[1]ss found. Run `piccolo %[1]s create` to create one.", kind),
 			[]string{"NAME", "BYTES", "AGE", "BY", "USED BY"},
 			func(f workload.File) []any { return []any{f.Name, f.Bytes, op.Age(f.CreatedAt), f.By, f.UsedBy} }),
@@ -92,7 +114,9 @@ func (a *Commands) fileRemoveCommand(kind workload.FileKind) kit.Command {
 		return conn.RemoveFile(ctx, kind, name)
 	}
 	return kit.Command{
-		Path: string(kind) + " rm", Args: "NAME", Usage: fmt.Sprintf("remove a %s that no app uses", kind),
-		Run: a.Change(remove, "removed", "Removed "+string(kind)+" %s.\n"),
+		Path:  string(kind) + " rm",
+		Args:  "NAME",
+		Usage: fmt.Sprintf("remove a %s that no app uses", kind),
+		Run:   a.Change(remove, "removed", "Removed "+string(kind)+" %s.\n"),
 	}
 }

@@ -39,7 +39,8 @@ func (a *Commands) withProjectApp(revisions int, do kit.ServerFunc) kit.ServerFu
 			return do(c, conn, withApp)
 		}
 		if a.Project.Explicit {
-			return api.Invalidf("the flags select app %s, not %q", app, topology.Shorten(args[0])).WithHint("omit one of them")
+			return api.Invalidf("the flags select app %s, not %q", app, topology.Shorten(args[0])).
+				WithHint("omit one of them")
 		}
 		return do(c, conn, args)
 	}
@@ -51,11 +52,13 @@ func (a *Commands) downProject(c *ucli.Context, args []string) ([]string, error)
 	name, typed := a.Project.App, c.Lineage()[1].Args().First()
 	switch {
 	case len(args) > 0 && a.Project.Explicit && args[0] != name:
-		return nil, api.Invalidf("%s removes a whole app, not %q", typed, topology.Shorten(args[0])).WithHint("to stop a service, run `piccolo stop %s/SERVICE`", name)
+		return nil, api.Invalidf("%s removes a whole app, not %q", typed, topology.Shorten(args[0])).
+			WithHint("to stop a service, run `piccolo stop %s/SERVICE`", name)
 	case len(args) > 0:
 		return args, nil
 	case typed != "down" || !a.Project.Explicit && !a.IsTerminal(a.Streams.In): // `docker compose rm` removes only stopped containers
-		return nil, api.Invalidf("piccolo %s: APP is missing", typed).WithHint("to remove this project's app, run `piccolo %s %s`", typed, name)
+		return nil, api.Invalidf("piccolo %s: APP is missing", typed).
+			WithHint("to remove this project's app, run `piccolo %s %s`", typed, name)
 	}
 	return []string{name}, nil
 }
@@ -104,7 +107,9 @@ func deployedFromHere(ctx context.Context, conn *client.HTTP, o compose.Options,
 		return false
 	}
 	app, err := conn.App(ctx, old.App)
-	return err == nil && !slices.ContainsFunc(app.Value.Spec.Services, func(s workload.Service) bool { return old.Services[s.Name] == "" })
+	return err == nil && !slices.ContainsFunc(app.Value.Spec.Services, func(s workload.Service) bool {
+		return old.Services[s.Name] == ""
+	})
 }
 
 // selectServices sets a.selection, and warns if the deploy removes the services of a profile.
@@ -136,7 +141,13 @@ func (a *Commands) selectServices(c *ucli.Context, conn *client.HTTP, read compo
 }
 
 // submit deploys the selected services of app.
-func (a *Commands) submit(ctx context.Context, conn *client.HTTP, app workload.App, dryRun bool, changes ...string) (api.Deployment, error) {
+func (a *Commands) submit(
+	ctx context.Context,
+	conn *client.HTTP,
+	app workload.App,
+	dryRun bool,
+	changes ...string,
+) (api.Deployment, error) {
 	r := a.selection
 	r.App, r.DryRun, r.Changes = app, dryRun, changes
 	return conn.Submit(ctx, r)

@@ -22,11 +22,16 @@ func (a *Commands) ShortCommands() []kit.Command {
 		if remove := c.Run; c.Path == "rm" {
 			c.Alias, c.Project = "down", true
 			c.Help += " `piccolo down` also waits until the containers are gone, and may omit APP on a terminal."
-			c.Flags = append(c.Flags, orphansFlag(), &ucli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Hidden: true})
+			c.Flags = append(c.Flags, orphansFlag(), &ucli.BoolFlag{
+				Name:    "volumes",
+				Aliases: []string{"v"},
+				Hidden:  true,
+			})
 			c.Run = func(c *ucli.Context, conn *client.HTTP, args []string) error {
 				if c.Bool("volumes") {
 					return api.Invalidf("piccolo does not delete volumes").
-						WithHint("omit --volumes; to delete a volume, find it with `piccolo volume ls` and run `piccolo volume rm`")
+						WithHint("omit --volumes; to delete a volume, " +
+							"find it with `piccolo volume ls` and run `piccolo volume rm`")
 				}
 				args, err := a.downProject(c, args)
 				if err != nil {

@@ -30,50 +30,71 @@ import (
 
 func (a *Commands) BackupCommands() []kit.Command {
 	return []kit.Command{{
-		Path: "backup", Usage: "back up the cluster and its volumes, and restore the cluster",
-		Help: "A backup restores the cluster after all masters are lost. It is encrypted with the recovery key, which `piccolo " +
-			"install` saves in ~/.config/piccolo, and `piccolo init` next to admin.token. Keep it in two safe places, off the nodes. Two " +
-			"subs also hold the latest hourly backup.",
-		Examples: []string{"piccolo backup save farm.piccolo", "piccolo backup ls",
-			"piccolo backup verify farm.piccolo --key recovery.key", "piccolo backup restore farm.piccolo --key recovery.key"},
+		Path:  "backup",
+		Usage: "back up the cluster and its volumes, and restore the cluster",
+		Help: "A backup restores the cluster after all masters are lost. " +
+			"It is encrypted with the recovery key, which `piccolo install` saves in ~/.config/piccolo, " +
+			"and `piccolo init` next to admin.token. Keep it in two safe places, off the nodes. " +
+			"Two subs also hold the latest hourly backup.",
+		Examples: []string{
+			"piccolo backup save farm.piccolo",
+			"piccolo backup ls",
+			"piccolo backup verify farm.piccolo --key recovery.key",
+			"piccolo backup restore farm.piccolo --key recovery.key",
+		},
 	}, {
-		Path: "backup save", Args: "FILE|-", Usage: "create a backup of the whole cluster",
-		Help: "The backup contains every change acknowledged so far. An existing FILE is replaced only after the new backup is " +
-			"complete. Use - for standard output.",
+		Path:  "backup save",
+		Args:  "FILE|-",
+		Usage: "create a backup of the whole cluster",
+		Help: "The backup contains every change acknowledged so far. " +
+			"An existing FILE is replaced only after the new backup is complete. Use - for standard output.",
 		Examples: []string{"piccolo backup save farm.piccolo", "piccolo backup save - | ssh nas 'cat > farm.piccolo'",
 			"piccolo --server https://10.0.0.1:7443 backup save farm.piccolo"},
 		Run: a.saveBackup,
 	}, {
-		Path: "backup ls", Usage: "list the newest backups of the cluster and its volumes",
+		Path:  "backup ls",
+		Usage: "list the newest backups of the cluster and its volumes",
 		Help: "The last row is the newest snapshot of the queried master's store; -o wide lists all of them. " +
-			"Backups are encrypted. On a sub, lists the backup that the " +
-			"sub holds and its path. For the backups on targets, `piccolo backup status` has details and JSON output, and " +
-			"`piccolo volume restore` restores a volume.",
+			"Backups are encrypted. On a sub, lists the backup that the sub holds and its path. " +
+			"For the backups on targets, `piccolo backup status` has details and JSON output, " +
+			"and `piccolo volume restore` restores a volume.",
 		Examples: []string{"piccolo backup ls", "piccolo backup ls -o json"},
 		Run:      a.listBackups,
 	}, {
-		Path: "backup verify", Args: "FILE|-", Usage: "verify the integrity of a backup",
-		Help: "Does not require a cluster. Without --key, verifies only the outer checksum. With --key, decrypts the backup and " +
-			"verifies its contents, including every store record.",
-		Examples: []string{"piccolo backup verify farm.piccolo", "piccolo backup verify farm.piccolo --key recovery.key"},
-		Flags:    []ucli.Flag{keyFlag()},
-		Local:    a.verifyBackup,
+		Path:  "backup verify",
+		Args:  "FILE|-",
+		Usage: "verify the integrity of a backup",
+		Help: "Does not require a cluster. Without --key, verifies only the outer checksum. " +
+			"With --key, decrypts the backup and verifies its contents, including every store record.",
+		Examples: []string{
+			"piccolo backup verify farm.piccolo",
+			"piccolo backup verify farm.piccolo --key recovery.key",
+		},
+		Flags: []ucli.Flag{keyFlag()},
+		Local: a.verifyBackup,
 	}, {
-		Path: "backup restore", Args: "FILE|URL|-", Usage: "restore the cluster on this board after all masters are lost",
-		Help: "Run this on a board that is not in a cluster. It becomes the only master of the original cluster, with the same " +
-			"certificates and the state at the time of the backup. A former sub of the cluster needs a new name (--name). Subs " +
-			"reconnect automatically: immediately if this board has the address of a former master, otherwise through gossip. " +
-			"Restore only if no master is running: all changes made since the backup are lost. Given the URL or directory of a " +
-			"backup target, it restores the newest backup there.",
+		Path:  "backup restore",
+		Args:  "FILE|URL|-",
+		Usage: "restore the cluster on this board after all masters are lost",
+		Help: "Run this on a board that is not in a cluster. " +
+			"It becomes the only master of the original cluster, " +
+			"with the same certificates and the state at the time of the backup. " +
+			"A former sub of the cluster needs a new name (--name). " +
+			"Subs reconnect automatically: immediately if this board has the address of a former master, " +
+			"otherwise through gossip. " +
+			"Restore only if no master is running: all changes made since the backup are lost. " +
+			"Given the URL or directory of a backup target, it restores the newest backup there.",
 		Examples: []string{"piccolo backup restore farm.piccolo --key recovery.key",
 			"piccolo backup restore - --key recovery.key --name board-1 --advertise 10.0.0.1 < farm.piccolo",
 			"piccolo backup restore sftp://backup@nas/srv/piccolo --credentials id_ed25519 --key recovery.key"},
 		Flags: slices.Concat(machineFlags(), []ucli.Flag{keyFlag()}, sourceFlags()),
 		Local: a.restoreCluster,
 	}, {
-		Path: "backup key", Args: "FILE", Usage: "create a recovery key, or replace a lost one",
-		Help: "The key is generated on this machine, and only its public part is sent to the masters. Existing backups still " +
-			"require the key they were encrypted with.",
+		Path:  "backup key",
+		Args:  "FILE",
+		Usage: "create a recovery key, or replace a lost one",
+		Help: "The key is generated on this machine, and only its public part is sent to the masters. " +
+			"Existing backups still require the key they were encrypted with.",
 		Examples: []string{"piccolo backup key recovery.key", "piccolo backup key --replace recovery-2.key"},
 		Flags:    []ucli.Flag{&ucli.BoolFlag{Name: "replace", Usage: "replace the cluster's existing key"}},
 		Run:      a.makeRecoveryKey,
@@ -136,12 +157,18 @@ type backupOutput struct {
 }
 
 func backupOutputOf(info backup.Info, file string) backupOutput {
-	return backupOutput{Manifest: info.Manifest, File: file, Bytes: info.Bytes, SHA256: hex.EncodeToString(info.SHA256[:])}
+	return backupOutput{
+		Manifest: info.Manifest,
+		File:     file,
+		Bytes:    info.Bytes,
+		SHA256:   hex.EncodeToString(info.SHA256[:]),
+	}
 }
 
 func (b backupOutput) lines(w io.Writer, now time.Time) {
 	fmt.Fprintf(w, "Cluster     %s (%s)\n", b.Cluster, b.ClusterID)
-	fmt.Fprintf(w, "Created     %s (%s) by %s, piccolo %s\n", b.Time.Local().Format(time.DateTime), display.Ago(b.Time, now), display.Sanitize(b.Node), display.Sanitize(b.Version))
+	fmt.Fprintf(w, "Created     %s (%s) by %s, piccolo %s\n",
+		b.Time.Local().Format(time.DateTime), display.Ago(b.Time, now), display.Sanitize(b.Node), display.Sanitize(b.Version))
 	fmt.Fprintf(w, "Revision    %d of epoch %d\n", b.Revision, b.Epoch)
 	fmt.Fprintf(w, "Size        %s\n", display.Size(b.Bytes))
 	fmt.Fprintf(w, "Public key  %s\n", b.Recipient)
@@ -151,7 +178,8 @@ func (a *Commands) saveBackup(c *ucli.Context, conn *client.HTTP, arg []string) 
 	ctx, file := c.Context, arg[0]
 	if file == "-" {
 		if a.IsTerminal(a.Streams.Out) {
-			return api.Invalidf("refusing to write a backup to a terminal").WithHint("specify a file, or redirect standard output")
+			return api.Invalidf("refusing to write a backup to a terminal").
+				WithHint("specify a file, or redirect standard output")
 		}
 		info, err := a.fetchBackup(ctx, conn, a.Streams.Out)
 		if err != nil {
@@ -206,7 +234,8 @@ func (a *Commands) fetchBackup(ctx context.Context, conn *client.HTTP, out io.Wr
 	p.End()
 	checking.Wait()
 	if err == nil && errors.Is(checkErr, backup.ErrDamaged) {
-		err = api.Unavailablef("the backup download is incomplete or corrupt: %w", checkErr).WithHint("discard the partial output and try again")
+		err = api.Unavailablef("the backup download is incomplete or corrupt: %w", checkErr).
+			WithHint("discard the partial output and try again")
 	}
 	return info, cmp.Or(err, checkErr) // a failed download also fails the check
 }
@@ -215,7 +244,8 @@ func (a *Commands) fetchBackup(ctx context.Context, conn *client.HTTP, out io.Wr
 // incomplete.
 func (a *Commands) adviseBackups(list workload.Backups, sub, alone bool) {
 	if list.KeyFile != "" {
-		a.Notef("Warning: this node receives no backups while a recovery key is stored on it. Move %s off the node and keep it in two safe places.", display.Sanitize(list.KeyFile))
+		a.Notef("Warning: this node receives no backups while a recovery key is stored on it. "+
+			"Move %s off the node and keep it in two safe places.", display.Sanitize(list.KeyFile))
 	}
 	switch {
 	case sub:
@@ -223,9 +253,11 @@ func (a *Commands) adviseBackups(list workload.Backups, sub, alone bool) {
 	case list.Key == nil && alone:
 		a.Notef("Cannot determine whether the cluster has a recovery key: the masters have no quorum.")
 	case list.Key == nil:
-		a.Notef("Warning: backups are disabled because this cluster has no recovery key. To create one, run: piccolo backup key recovery.key")
+		a.Notef("Warning: backups are disabled because this cluster has no recovery key. " +
+			"To create one, run: piccolo backup key recovery.key")
 	case list.Key.OnMaster != "":
-		a.Notef("Warning: the recovery key is stored on this master. Move %s off the node and keep it in two safe places.", display.Sanitize(list.Key.OnMaster))
+		a.Notef("Warning: the recovery key is stored on this master. "+
+			"Move %s off the node and keep it in two safe places.", display.Sanitize(list.Key.OnMaster))
 	}
 }
 
@@ -276,7 +308,8 @@ func (a *Commands) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, arg []str
 		return err
 	}
 	if have := list.Value.Key; have != nil && !c.Bool("replace") {
-		return api.Conflictf("the cluster already has a recovery key, created %s (%s)", have.CreatedAt.Local().Format(time.DateOnly), display.Sanitize(have.Recipient)).
+		return api.Conflictf("the cluster already has a recovery key, created %s (%s)",
+			have.CreatedAt.Local().Format(time.DateOnly), display.Sanitize(have.Recipient)).
 			WithHint("use --replace if that key is lost; existing backups still require the old key")
 	}
 	key, err := backup.NewKey(st.Value.Cluster.Name, list.Value.Fingerprint, a.Now())
@@ -296,7 +329,8 @@ func (a *Commands) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, arg []str
 		return keyNotSet(err, key, file)
 	}
 	return a.PrintLine(keyOutput{set, file},
-		"Recovery key %s of cluster %s saved to %s.\nKeep it in two safe places, not on a node. Backups cannot be decrypted without it.\n", set.Recipient, st.Value.Cluster.Name, file)
+		"Recovery key %s of cluster %s saved to %s.\nKeep it in two safe places, not on a node. "+
+			"Backups cannot be decrypted without it.\n", set.Recipient, st.Value.Cluster.Name, file)
 }
 
 // keyNotSet removes the file of a key that the masters rejected. If the outcome is unknown, it keeps the file, which
@@ -304,8 +338,13 @@ func (a *Commands) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, arg []str
 func keyNotSet(err error, key backup.Key, file string) error {
 	switch e := kit.Classify(err); e.Kind {
 	case api.KindUnavailable, api.KindInternal:
-		return &api.Error{Kind: e.Kind, Err: err, Message: fmt.Sprintf("%s; the new key may already be active, so %s was kept", e.Message, file),
-			Hint: fmt.Sprintf("run `piccolo backup ls -o json` to see the active recipient; if it is %s, keep the file; otherwise delete it and try again", key.Recipient())}
+		return &api.Error{
+			Kind:    e.Kind,
+			Err:     err,
+			Message: fmt.Sprintf("%s; the new key may already be active, so %s was kept", e.Message, file),
+			Hint: fmt.Sprintf("run `piccolo backup ls -o json` to see the active recipient; "+
+				"if it is %s, keep the file; otherwise delete it and try again", key.Recipient()),
+		}
 	}
 	return errors.Join(err, os.Remove(file))
 }
@@ -362,15 +401,25 @@ func (a *Commands) restoreCluster(c *ucli.Context) error {
 		return err
 	}
 	res, err := a.Machine.Restore(c.Context, setup.RestoreOptions{
-		InitOptions: setup.InitOptions{Options: a.NodeOptions(), Name: d.Name, Advertise: d.Advertise, Labels: d.Labels, Waiting: a.waiting},
-		Backup:      in, Key: key, Progress: a.Step,
+		InitOptions: setup.InitOptions{
+			Options:   a.NodeOptions(),
+			Name:      d.Name,
+			Advertise: d.Advertise,
+			Labels:    d.Labels,
+			Waiting:   a.waiting,
+		},
+		Backup:   in,
+		Key:      key,
+		Progress: a.Step,
 	})
 	if err != nil {
 		return a.nameCluster(c.Context, err)
 	}
 	a.PrintWarnings(res.Warnings)
 	err = a.bringUp(c.Context, p, res.NodeID, func(took time.Duration) error {
-		return a.Print(restoreOutput{res, readyAfter{took.Seconds()}}, func(w io.Writer) { a.restoredPage(w, res, took) })
+		return a.Print(restoreOutput{res, readyAfter{took.Seconds()}}, func(w io.Writer) {
+			a.restoredPage(w, res, took)
+		})
 	})
 	if err == nil || c.Context.Err() == nil {
 		return err
@@ -379,7 +428,8 @@ func (a *Commands) restoreCluster(c *ucli.Context) error {
 	if p.service == nil {
 		next = "run `piccolo run` to start the daemon"
 	}
-	return api.Unavailablef("the cluster is restored, but its master is not Ready yet: %w", err).WithHint("do not restore again; %s", next)
+	return api.Unavailablef("the cluster is restored, but its master is not Ready yet: %w", err).
+		WithHint("do not restore again; %s", next)
 }
 
 func (a *Commands) restoredPage(w io.Writer, res setup.RestoreResult, took time.Duration) {
@@ -399,11 +449,16 @@ func (a *Commands) restoredPage(w io.Writer, res setup.RestoreResult, took time.
 		fmt.Fprintf(w, "Subs          %s: they reconnect automatically\n", names(res.Subs))
 	}
 	if len(res.Masters) > 0 {
-		fmt.Fprintf(w, "Lost masters  %s: they rejoin if they return; run `piccolo node rm` to remove them\n", names(res.Masters))
+		fmt.Fprintf(w, "Lost masters  %s: they rejoin if they return; run `piccolo node rm` to remove them\n",
+			names(res.Masters))
 	}
 	if r := res.Replaced; r != nil {
-		fmt.Fprintf(w, "Replaced      %s (%s): this node took its name; if it is still running, run `systemctl stop piccolo && piccolo reset` on it\n", display.Sanitize(r.Name), r.ID)
+		fmt.Fprintf(w, "Replaced      %s (%s): this node took its name; "+
+			"if it is still running, run `systemctl stop piccolo && piccolo reset` on it\n",
+			display.Sanitize(r.Name), r.ID)
 	}
-	fmt.Fprintln(w, "\nChanges made after the backup are lost: nodes that joined since then must join again, and nodes that were removed must be removed again. Run `piccolo backup save` to create a new backup.")
-	fmt.Fprintln(w, "If nodes with app data are lost too, join their replacements and run `piccolo volume restore --all --key FILE`.")
+	fmt.Fprintln(w, "\nChanges made after the backup are lost: nodes that joined since then must join again, "+
+		"and nodes that were removed must be removed again. Run `piccolo backup save` to create a new backup.")
+	fmt.Fprintln(w, "If nodes with app data are lost too, "+
+		"join their replacements and run `piccolo volume restore --all --key FILE`.")
 }

@@ -46,7 +46,8 @@ func (a *Commands) openSource(c *ucli.Context, key backup.Key) (io.ReadCloser, e
 			return nil, err
 		}
 	} else if isURL := err != nil && (strings.Contains(name, "://") || target.SCPStyle.MatchString(name)); !isURL && s != (source{}) {
-		return nil, api.Invalidf("--at, --credentials, --endpoint, --region and --host-key require a target's URL or directory")
+		return nil, api.Invalidf("--at, --credentials, --endpoint, " +
+			"--region and --host-key require a target's URL or directory")
 	} else if !isURL {
 		return a.openBackup(name)
 	}

@@ -42,21 +42,46 @@ type cardOutput struct {
 
 func (a *Commands) CardCommand() kit.Command {
 	return kit.Command{
-		Path: "card", Args: "BOOT", Usage: "prepare an SD card so that its board joins automatically",
-		Help: "BOOT is the mount point of the card's FAT partition, as written by Raspberry Pi Imager. The Imager's settings are " +
-			"preserved. Writes the release, a single-use token for the cluster you are logged in to, and a first-boot unit to " +
-			"the card. It is safe to run again.",
-		Examples: []string{"piccolo card /media/bootfs --name kitchen --label room=kitchen", "piccolo card /Volumes/bootfs --expected"},
+		Path:  "card",
+		Args:  "BOOT",
+		Usage: "prepare an SD card so that its board joins automatically",
+		Help: "BOOT is the mount point of the card's FAT partition, as written by Raspberry Pi Imager. " +
+			"The Imager's settings are preserved. " +
+			"Writes the release, a single-use token for the cluster you are logged in to, " +
+			"and a first-boot unit to the card. It is safe to run again.",
+		Examples: []string{
+			"piccolo card /media/bootfs --name kitchen --label room=kitchen",
+			"piccolo card /Volumes/bootfs --expected",
+		},
 		Flags: append([]ucli.Flag{
 			&ucli.StringFlag{Name: "name", Usage: "`NAME` of the node", DefaultText: "the host name"},
 			&ucli.StringFlag{Name: "site", Usage: "`SITE` of the node, such as farm; sets the site label"},
 			&ucli.StringSliceFlag{Name: "label", Usage: "node label as `KEY=VALUE`; may be repeated"},
 			&ucli.StringFlag{Name: "role", Usage: "`ROLE` of the node: sub or master", DefaultText: "sub"},
-			&ucli.BoolFlag{Name: "expected", Usage: "prepare one image for many cards; admits only the boards listed with \"piccolo node expect\""},
-			&ucli.StringFlag{Name: "master", Usage: "`MASTER[:PORT]` that the board tries before mDNS", DefaultText: "the master that creates the token"},
-			&ucli.GenericFlag{Name: "ttl", Value: new(kit.Days), Usage: "`DURATION` until the token expires", DefaultText: "30d"},
-			&ucli.StringFlag{Name: "token-file", Usage: "use the join token in `FILE` instead of creating one; - for standard input"},
-			&ucli.StringFlag{Name: "arch", Usage: "`ARCH` of the card's operating system: " + strings.Join(release.Arches(), ", "), DefaultText: "detected"},
+			&ucli.BoolFlag{
+				Name:  "expected",
+				Usage: "prepare one image for many cards; admits only the boards listed with \"piccolo node expect\"",
+			},
+			&ucli.StringFlag{
+				Name:        "master",
+				Usage:       "`MASTER[:PORT]` that the board tries before mDNS",
+				DefaultText: "the master that creates the token",
+			},
+			&ucli.GenericFlag{
+				Name:        "ttl",
+				Value:       new(kit.Days),
+				Usage:       "`DURATION` until the token expires",
+				DefaultText: "30d",
+			},
+			&ucli.StringFlag{
+				Name:  "token-file",
+				Usage: "use the join token in `FILE` instead of creating one; - for standard input",
+			},
+			&ucli.StringFlag{
+				Name:        "arch",
+				Usage:       "`ARCH` of the card's operating system: " + strings.Join(release.Arches(), ", "),
+				DefaultText: "detected",
+			},
 		}, releaseFlags()...),
 		Local: a.prepareCard,
 	}
@@ -83,13 +108,20 @@ func (a *Commands) prepareCard(c *ucli.Context) error {
 		return err
 	}
 	answer := cardOutput{
-		Dir: found.Dir, System: found.System, Kind: found.Kind, Version: set.Manifest.Version, Arches: plan.Arches, Bytes: plan.Size,
-		Name: join.Name, Expected: join.Expected,
+		Dir:      found.Dir,
+		System:   found.System,
+		Kind:     found.Kind,
+		Version:  set.Manifest.Version,
+		Arches:   plan.Arches,
+		Bytes:    plan.Size,
+		Name:     join.Name,
+		Expected: join.Expected,
 	}
 	write := func(join card.Join, token auth.JoinRecord) error {
 		a.Step("writing the card")
 		if err := plan.Write(join); err != nil {
-			return api.Unavailablef("cannot prepare the SD card: %v", err).WithHint("check the card and its reader, then try again")
+			return api.Unavailablef("cannot prepare the SD card: %v", err).
+				WithHint("check the card and its reader, then try again")
 		}
 		answer.Master, answer.TokenID, answer.ExpiresAt = join.Master, token.ID, token.ExpiresAt
 		return nil
@@ -113,20 +145,31 @@ func (a *Commands) cardJoin(c *ucli.Context) (j card.Join, err error) {
 	if err != nil {
 		return j, err
 	}
-	j = card.Join{Name: d.Name, Labels: d.Labels, Role: topology.Role(c.String("role")), Master: c.String("master"), Expected: c.Bool("expected"), Now: a.Now()}
+	j = card.Join{
+		Name:     d.Name,
+		Labels:   d.Labels,
+		Role:     topology.Role(c.String("role")),
+		Master:   c.String("master"),
+		Expected: c.Bool("expected"),
+		Now:      a.Now(),
+	}
 	switch ttl := c.Duration("ttl"); {
 	case c.IsSet("role") && !j.Role.Valid():
 		return j, api.Invalidf("flag --role: invalid role %q: must be sub or master", topology.Shorten(string(j.Role)))
 	case c.IsSet("arch") && !slices.Contains(release.Arches(), c.String("arch")):
-		return j, api.Invalidf("flag --arch: invalid architecture %q: must be one of %s", topology.Shorten(c.String("arch")), strings.Join(release.Arches(), ", "))
+		return j, api.Invalidf("flag --arch: invalid architecture %q: must be one of %s",
+			topology.Shorten(c.String("arch")), strings.Join(release.Arches(), ", "))
 	case j.Expected && j.Name != "":
-		return j, api.Invalidf("flags --expected and --name cannot be combined: each board gets its name from `piccolo node expect`")
+		return j, api.Invalidf("flags --expected and --name cannot be combined: " +
+			"each board gets its name from `piccolo node expect`")
 	case j.Expected && j.Role == topology.RoleMaster:
-		return j, api.Invalidf("flags --expected and --role master cannot be combined: expected boards join as subs").WithHint("run `piccolo node promote` after the board has joined")
+		return j, api.Invalidf("flags --expected and --role master cannot be combined: expected boards join as subs").
+			WithHint("run `piccolo node promote` after the board has joined")
 	case c.IsSet("ttl") && c.IsSet("token-file"):
 		return j, api.Invalidf("flags --ttl and --token-file cannot be combined: an existing token has its own expiry")
 	case c.IsSet("ttl") && (ttl < api.MinTokenTTL || ttl > api.MaxTokenTTL):
-		return j, api.Invalidf("flag --ttl %s is out of range: must be between 1m and %dd", ttl, api.MaxTokenTTL/(24*time.Hour))
+		return j, api.Invalidf("flag --ttl %s is out of range: must be between 1m and %dd",
+			ttl, api.MaxTokenTTL/(24*time.Hour))
 	}
 	if c.IsSet("master") {
 		if err := kit.CheckMaster(j.Master); err != nil {
@@ -149,21 +192,30 @@ func withGivenToken(j card.Join, write func(card.Join, auth.JoinRecord) error) e
 }
 
 // withCardToken creates a join token on a master and passes it to write. previous is the token already on the card.
-func (a *Commands) withCardToken(c *ucli.Context, conn *client.HTTP, m release.Manifest, j card.Join, previous string, write func(card.Join, auth.JoinRecord) error) error {
+func (a *Commands) withCardToken(
+	c *ucli.Context,
+	conn *client.HTTP,
+	m release.Manifest,
+	j card.Join,
+	previous string,
+	write func(card.Join, auth.JoinRecord) error,
+) error {
 	nodes, err := conn.Nodes(c.Context)
 	if err != nil {
 		return err
 	}
 	if i := slices.IndexFunc(nodes.Value, func(n topology.Node) bool { return j.Name != "" && n.Called(j.Name) }); i >= 0 {
 		return api.Conflictf("a node named %s already exists", j.Name).
-			WithHint("choose another name, or run `piccolo node rm %s` first if this card replaces that node", display.Sanitize(nodes.Value[i].Name))
+			WithHint("choose another name, or run `piccolo node rm %s` first if this card replaces that node",
+				display.Sanitize(nodes.Value[i].Name))
 	}
 	if i := slices.IndexFunc(nodes.Value, func(n topology.Node) bool { return n.Role == topology.RoleMaster }); i >= 0 {
 		master := nodes.Value[i]
 		if err := m.CheckMasters(master.Version, master.Format); err != nil {
 			return api.Conflictf("%w", err)
 		} else if master.Version != m.Version {
-			a.Notef("Warning: the card will install piccolo %s, but the masters run %s.", display.Sanitize(m.Version), display.Sanitize(master.Version))
+			a.Notef("Warning: the card will install piccolo %s, but the masters run %s.",
+				display.Sanitize(m.Version), display.Sanitize(master.Version))
 		}
 	}
 	description := "card for " + cmp.Or(j.Name, "one board")
@@ -171,7 +223,11 @@ func (a *Commands) withCardToken(c *ucli.Context, conn *client.HTTP, m release.M
 		description = "card for expected boards"
 	}
 	made, err := conn.CreateToken(c.Context, api.TokenRequest{
-		Role: j.Role, TTL: topology.Duration(cmp.Or(c.Duration("ttl"), cardTTL)), Description: description, Once: !j.Expected, ExpectedOnly: j.Expected,
+		Role:         j.Role,
+		TTL:          topology.Duration(cmp.Or(c.Duration("ttl"), cardTTL)),
+		Description:  description,
+		Once:         !j.Expected,
+		ExpectedOnly: j.Expected,
 	})
 	if err != nil {
 		return err
@@ -194,28 +250,36 @@ func (a *Commands) withCardToken(c *ucli.Context, conn *client.HTTP, m release.M
 	if i >= 0 && j.Name != "" && tokens[i].Description == description {
 		a.removeCardToken(c, conn, old.ID)
 	} else if i >= 0 {
-		a.Notef("The card's previous token stays valid for copies of the card. Run `piccolo token rm %s` to revoke it.", old.ID)
+		a.Notef("The card's previous token stays valid for copies of the card. Run `piccolo token rm %s` to revoke it.",
+			old.ID)
 	}
 	return nil
 }
 
 func (a *Commands) removeCardToken(c *ucli.Context, conn *client.HTTP, id string) {
 	if err := conn.DeleteToken(c.Context, id); err != nil {
-		a.Notef("Warning: cannot revoke an unused token; run `piccolo token rm %s` to revoke it (%s)", display.Sanitize(id), display.Sanitize(err.Error()))
+		a.Notef("Warning: cannot revoke an unused token; run `piccolo token rm %s` to revoke it (%s)",
+			display.Sanitize(id), display.Sanitize(err.Error()))
 	}
 }
 
 func (a *Commands) cardWarnings(found *card.Card, answer cardOutput) {
 	if slices.Contains(found.Arches, "armv6") && !slices.Contains(answer.Arches, "armv6") {
-		a.Notef("Warning: the release has no armv6 tarball, so this card will not work in a Raspberry Pi 1, Zero or Zero W.")
+		a.Notef("Warning: the release has no armv6 tarball, so this card will not work in a Raspberry Pi 1, " +
+			"Zero or Zero W.")
 	}
 	if found.NoUser {
-		a.Notef("Warning: this card sets up no user. The board will join, but you cannot log in to it, and cloud-init will not finish. To add one, write the card again with a user in Raspberry Pi Imager.")
+		a.Notef("Warning: this card sets up no user. " +
+			"The board will join, but you cannot log in to it, and cloud-init will not finish. " +
+			"To add one, write the card again with a user in Raspberry Pi Imager.")
 	}
 	if found.Booted && !answer.Expected {
-		a.Notef("Warning: this card has been booted before. If it is a copy, its board shares the machine-id and the SSH host keys of the original.")
+		a.Notef("Warning: this card has been booted before. " +
+			"If it is a copy, its board shares the machine-id and the SSH host keys of the original.")
 	} else if found.Booted {
-		a.Notef("Warning: this card has been booted before. Each copy gets a new machine-id, but all copies share the same SSH host keys. Use a freshly written card as the image instead.")
+		a.Notef("Warning: this card has been booted before. " +
+			"Each copy gets a new machine-id, but all copies share the same SSH host keys. " +
+			"Use a freshly written card as the image instead.")
 	}
 }
 
@@ -239,16 +303,19 @@ func (r cardOutput) page(w io.Writer) {
 	}
 	fmt.Fprintf(w, "Found       %s\n", r.System)
 	fmt.Fprintf(w, "First boot  %s\n", mechanisms[r.Kind])
-	fmt.Fprintf(w, "Piccolo     %s for %s (%s)\n", display.Sanitize(r.Version), strings.Join(r.Arches, " and "), display.Size(int64(r.Bytes)))
+	fmt.Fprintf(w, "Piccolo     %s for %s (%s)\n",
+		display.Sanitize(r.Version), strings.Join(r.Arches, " and "), display.Size(int64(r.Bytes)))
 	fmt.Fprintf(w, "Token       %s\n", token)
 	fmt.Fprintf(w, "Master      %s\n\n", master)
 	switch {
 	case r.Expected:
-		fmt.Fprintln(w, "Eject the card and copy it before its first boot. Run `piccolo node expect` to name each board.")
+		fmt.Fprintln(w, "Eject the card and copy it before its first boot. "+
+			"Run `piccolo node expect` to name each board.")
 	case r.Name != "":
 		fmt.Fprintf(w, "Eject the card. When powered on, the board joins as %s.\n", r.Name)
 	default:
 		fmt.Fprintln(w, "Eject the card. When powered on, the board joins under its host name.")
 	}
-	fmt.Fprintf(w, "If a board does not appear in `piccolo node ls`, see %s on its card for the reason.\n", card.StatusFile)
+	fmt.Fprintf(w, "If a board does not appear in `piccolo node ls`, see %s on its card for the reason.\n",
+		card.StatusFile)
 }

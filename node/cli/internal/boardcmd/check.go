@@ -25,9 +25,16 @@ type checkOutput struct {
 
 func (a *Commands) CheckCommand() kit.Command {
 	return kit.Command{
-		Path: "check", Usage: "check whether this machine meets the requirements for a node",
-		Help:     "Errors prevent a board from joining and a node from being Ready; warnings do not. Exits with 5 if there is an error.",
-		Examples: []string{"piccolo check", "piccolo check --master 10.0.0.1", "piccolo check --fix", "piccolo check -o json"},
+		Path:  "check",
+		Usage: "check whether this machine meets the requirements for a node",
+		Help: "Errors prevent a board from joining and a node from being Ready; warnings do not. " +
+			"Exits with 5 if there is an error.",
+		Examples: []string{
+			"piccolo check",
+			"piccolo check --master 10.0.0.1",
+			"piccolo check --fix",
+			"piccolo check -o json",
+		},
 		Flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "fix", Usage: "apply the fixes that are safe"},
 			&ucli.StringFlag{Name: "master", Usage: "also check that `MASTER[:PORT]` is reachable"},
@@ -39,7 +46,11 @@ func (a *Commands) CheckCommand() kit.Command {
 					return err
 				}
 			}
-			report, fixes, err := a.Machine.Check(c.Context, a.NodeOptions(), preflight.CheckOptions{Master: master, Fix: c.Bool("fix"), Waiting: a.waiting})
+			report, fixes, err := a.Machine.Check(c.Context, a.NodeOptions(), preflight.CheckOptions{
+				Master:  master,
+				Fix:     c.Bool("fix"),
+				Waiting: a.waiting,
+			})
 			if err != nil {
 				return err
 			}
@@ -61,7 +72,11 @@ func (a *Commands) waiting(text string) {
 }
 
 func (a *Commands) checkPage(w io.Writer, answer checkOutput) {
-	g := &kit.Grid{Session: a.Session, Head: []string{"CHECK", "RESULT", "FOUND"}, Tint: map[int]func(string) display.Color{1: display.SeverityColor}}
+	g := &kit.Grid{
+		Session: a.Session,
+		Head:    []string{"CHECK", "RESULT", "FOUND"},
+		Tint:    map[int]func(string) display.Color{1: display.SeverityColor},
+	}
 	for _, r := range answer.Results {
 		g.Add(r.Check, string(r.Severity), r.Found)
 	}

@@ -34,21 +34,27 @@ import (
 // DaemonCommands returns the daemon and the hidden commands that it starts; see DaemonOptions.
 func (a *Commands) DaemonCommands() []kit.Command {
 	return []kit.Command{{
-		Path: "run", Usage: "run this node's daemon (used by the systemd unit)",
-		Help: "Starts from the state in the data directory, with or without a network, and runs until SIGINT or SIGTERM. Logs are " +
-			"written to stderr.\nWith a service as its argument, this is `piccolo app run`.",
+		Path:  "run",
+		Usage: "run this node's daemon (used by the systemd unit)",
+		Help: "Starts from the state in the data directory, with or without a network, " +
+			"and runs until SIGINT or SIGTERM. Logs are written to stderr.\n" +
+			"With a service as its argument, this is `piccolo app run`.",
 		Examples: []string{"piccolo run", "piccolo run --data-dir /srv/p1 --run-dir /run/p1 --log-level debug"},
 		Local: func(c *ucli.Context) error {
 			return a.Machine.Run(c.Context, a.DaemonOptions())
 		},
 	}, {
-		Path: "guard", Hidden: true, Usage: "stop exclusive containers if the daemon fails to (started by the daemon)",
-		Help: "Receives the node's lease deadline and the containers that it covers from the daemon.",
+		Path:   "guard",
+		Hidden: true,
+		Usage:  "stop exclusive containers if the daemon fails to (started by the daemon)",
+		Help:   "Receives the node's lease deadline and the containers that it covers from the daemon.",
 		Local: func(c *ucli.Context) error {
 			return fencer.Main(c.Context, logger(a.Streams.Err, a.Settings["log-format"], slog.LevelInfo))
 		},
 	}, {
-		Path: "tunnel", Args: "INTERFACE", Hidden: true,
+		Path:     "tunnel",
+		Args:     "INTERFACE",
+		Hidden:   true,
 		Usage:    "run the tunnel in user space if the kernel has no WireGuard (started by the daemon)",
 		Help:     "Runs until its interface is removed.",
 		Examples: []string{"piccolo tunnel piccolo0"},
@@ -56,28 +62,42 @@ func (a *Commands) DaemonCommands() []kit.Command {
 			return tunnel.Main(c.Context, c.Args().First(), logger(a.Streams.Err, a.Settings["log-format"], slog.LevelInfo))
 		},
 	}, {
-		Path: "read-upload", Hidden: true, Usage: "parse Compose files uploaded through the console (started by the daemon)",
-		Help:  "Receives the location of the files from the daemon and returns the parsed app.",
-		Local: func(c *ucli.Context) error { return deploy.Main(c.Context, a.Streams.In, a.Streams.Out) },
+		Path:   "read-upload",
+		Hidden: true,
+		Usage:  "parse Compose files uploaded through the console (started by the daemon)",
+		Help:   "Receives the location of the files from the daemon and returns the parsed app.",
+		Local:  func(c *ucli.Context) error { return deploy.Main(c.Context, a.Streams.In, a.Streams.Out) },
 	}, {
-		Path: transfer.Command, Args: "JOB", Hidden: true, Usage: "read, replace or remove a volume's files (started by the daemon)",
-		Help: "JOB is JSON.",
+		Path:   transfer.Command,
+		Args:   "JOB",
+		Hidden: true,
+		Usage:  "read, replace or remove a volume's files (started by the daemon)",
+		Help:   "JOB is JSON.",
 		Local: func(c *ucli.Context) error {
 			return transfer.Main(c.Context, c.Args().First(), a.Streams.In, a.Streams.Out, a.Streams.Err)
 		},
 	}, {
-		Path: container.Command, Args: "JOB", Hidden: true, Usage: "reach a container's files or ports (started by the daemon)",
-		Help:  "JOB is JSON.",
-		Local: func(c *ucli.Context) error { return container.Main(c.Context, c.Args().First(), a.Streams.Err) },
+		Path:   container.Command,
+		Args:   "JOB",
+		Hidden: true,
+		Usage:  "reach a container's files or ports (started by the daemon)",
+		Help:   "JOB is JSON.",
+		Local:  func(c *ucli.Context) error { return container.Main(c.Context, c.Args().First(), a.Streams.Err) },
 	}, {
-		Path: "disk", Args: "NODE DIR", Hidden: true, Usage: "serve this node's protected volumes (started by piccolo-disk.service)",
-		Help: "NODE is the node's ID, and DIR its data directory.",
+		Path:   "disk",
+		Args:   "NODE DIR",
+		Hidden: true,
+		Usage:  "serve this node's protected volumes (started by piccolo-disk.service)",
+		Help:   "NODE is the node's ID, and DIR its data directory.",
 		Local: func(c *ucli.Context) error {
 			return server.Main(c.Context, c.Args().Get(0), c.Args().Get(1), logger(a.Streams.Err, a.Settings["log-format"], slog.LevelInfo))
 		},
 	}, {
-		Path: "disk-step", Args: "STEP", Hidden: true, Usage: "mount, grow or unmount a protected volume (started by the daemon)",
-		Help: "STEP is JSON.",
+		Path:   "disk-step",
+		Args:   "STEP",
+		Hidden: true,
+		Usage:  "mount, grow or unmount a protected volume (started by the daemon)",
+		Help:   "STEP is JSON.",
 		Local: func(c *ucli.Context) error {
 			err := server.Step(c.Context, c.Args().First())
 			if err != nil {
@@ -86,17 +106,23 @@ func (a *Commands) DaemonCommands() []kit.Command {
 			return err
 		},
 	}, {
-		Path: storage.Command, Args: "STEP", Hidden: true, Usage: "check a disk, or prepare to move the storage to it (started by the daemon)",
-		Help:  "STEP is JSON.",
-		Local: a.storageStep,
+		Path:   storage.Command,
+		Args:   "STEP",
+		Hidden: true,
+		Usage:  "check a disk, or prepare to move the storage to it (started by the daemon)",
+		Help:   "STEP is JSON.",
+		Local:  a.storageStep,
 	}, {
-		Path: "upgrade-begin", Args: "TRIAL", Hidden: true,
-		Usage: "save the current binary and start piccolo-upgrade.service (started by the daemon)",
-		Help:  "TRIAL is JSON.",
-		Local: a.beginTrial,
+		Path:   "upgrade-begin",
+		Args:   "TRIAL",
+		Hidden: true,
+		Usage:  "save the current binary and start piccolo-upgrade.service (started by the daemon)",
+		Help:   "TRIAL is JSON.",
+		Local:  a.beginTrial,
 	}, {
-		Path: "upgrade-watch", Hidden: true,
-		Usage: "install a new binary and roll back if it fails (started by piccolo-upgrade.service)",
+		Path:   "upgrade-watch",
+		Hidden: true,
+		Usage:  "install a new binary and roll back if it fails (started by piccolo-upgrade.service)",
 		Local: func(c *ucli.Context) error {
 			return thisBoard.Watch(c.Context, logger(a.Streams.Err, a.Settings["log-format"], slog.LevelInfo))
 		},

@@ -37,7 +37,11 @@ const (
 func machineFlags() []ucli.Flag {
 	return []ucli.Flag{
 		&ucli.StringFlag{Name: "name", Usage: "`NAME` of this node", DefaultText: "the host name"},
-		&ucli.StringFlag{Name: "advertise", Usage: "`IP[:PORT]` at which other nodes reach this one", DefaultText: "detected"},
+		&ucli.StringFlag{
+			Name:        "advertise",
+			Usage:       "`IP[:PORT]` at which other nodes reach this one",
+			DefaultText: "detected",
+		},
 		&ucli.StringFlag{Name: "site", Usage: "`SITE` of this node, such as farm; sets the site label"},
 		&ucli.StringSliceFlag{Name: "label", Usage: "node label as `KEY=VALUE`; may be repeated"},
 		&ucli.BoolFlag{Name: "foreground", Usage: "run the daemon in this terminal instead of under systemd"},
@@ -88,7 +92,8 @@ func parseAdvertise(s string) (netip.AddrPort, error) {
 	if err != nil || ap.Port() == 0 {
 		addr, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(s, "["), "]"))
 		if err != nil {
-			return ap, api.Invalidf("flag --advertise: invalid address %q: must be IP or IP:PORT", topology.Shorten(s)).WithHint("use an IP address instead of a host name, for example: --advertise 10.0.0.1")
+			return ap, api.Invalidf("flag --advertise: invalid address %q: must be IP or IP:PORT", topology.Shorten(s)).
+				WithHint("use an IP address instead of a host name, for example: --advertise 10.0.0.1")
 		}
 		ap = netip.AddrPortFrom(addr, 0)
 	}
@@ -176,7 +181,8 @@ func (a *Commands) bringUp(ctx context.Context, p place, nodeID string, announce
 	}
 	err := whenServed(ctx)
 	if late := p.service.Reload(context.WithoutCancel(ctx)); late != nil {
-		a.Notef("Warning: Podman will log every request to the journal until the next boot: %v (run `systemctl daemon-reload` to fix this)", late)
+		a.Notef("Warning: Podman will log every request to the journal until the next boot: "+
+			"%v (run `systemctl daemon-reload` to fix this)", late)
 	}
 	return err
 }
@@ -255,7 +261,11 @@ const (
 )
 
 // untilSelf polls the local daemon until its status satisfies wanted.
-func (a *Commands) untilSelf(ctx context.Context, pause time.Duration, wanted func(api.SelfStatus) bool) (api.SelfStatus, error) {
+func (a *Commands) untilSelf(
+	ctx context.Context,
+	pause time.Duration,
+	wanted func(api.SelfStatus) bool,
+) (api.SelfStatus, error) {
 	tick := time.NewTicker(pause)
 	defer tick.Stop()
 	for {
@@ -277,7 +287,8 @@ func (a *Commands) notInTime(ctx context.Context, took time.Duration, last strin
 	if st, err := a.localStatus(context.WithoutCancel(ctx)); err == nil && !st.Self.Attached {
 		last = "mode is " + st.Self.Mode + ": " + display.Sanitize(st.Self.ModeReason)
 	}
-	return api.Unavailablef("the node is running but not Ready after %s: %s", took.Round(time.Second), strings.TrimSuffix(last, ": ")).
+	return api.Unavailablef("the node is running but not Ready after %s: %s",
+		took.Round(time.Second), strings.TrimSuffix(last, ": ")).
 		WithHint("the node keeps trying; run `piccolo status` and `piccolo check` for details")
 }
 
@@ -293,7 +304,8 @@ func (a *Commands) nameCluster(ctx context.Context, err error) error {
 	if askErr != nil {
 		return err
 	}
-	return fmt.Errorf("%w: it is running as node %s of cluster %s", datadir.ErrMember, display.Sanitize(st.Self.Name), display.Sanitize(st.Cluster.Name))
+	return fmt.Errorf("%w: it is running as node %s of cluster %s",
+		datadir.ErrMember, display.Sanitize(st.Self.Name), display.Sanitize(st.Cluster.Name))
 }
 
 var errNotReadyInTime = errors.New("not Ready in time")
@@ -312,12 +324,17 @@ type InitOutput struct {
 
 func (a *Commands) InitCommand() kit.Command {
 	return kit.Command{
-		Path: "init", Usage: "create a cluster with this machine as its master",
-		Help: "When run as root on a machine with systemd, installs the daemon as piccolo.service; otherwise the daemon runs in " +
-			"this terminal. Prints a \"piccolo join\" command to run on the other boards.",
+		Path:  "init",
+		Usage: "create a cluster with this machine as its master",
+		Help: "When run as root on a machine with systemd, installs the daemon as piccolo.service; " +
+			"otherwise the daemon runs in this terminal. Prints a \"piccolo join\" command to run on the other boards.",
 		Examples: []string{"piccolo init", "piccolo init --name board-1 --cluster farm --advertise 10.0.0.1",
 			"piccolo init --foreground --data-dir /srv/p1 --run-dir /run/p1"},
-		Flags: append(machineFlags(), &ucli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster", DefaultText: "piccolo"}),
+		Flags: append(machineFlags(), &ucli.StringFlag{
+			Name:        "cluster",
+			Usage:       "`NAME` of the cluster",
+			DefaultText: "piccolo",
+		}),
 		Local: a.initCluster,
 	}
 }
@@ -340,7 +357,12 @@ func (a *Commands) initCluster(c *ucli.Context) error {
 	}
 	a.Step("creating the cluster")
 	res, err := a.Machine.Init(c.Context, setup.InitOptions{
-		Options: a.NodeOptions(), Name: d.Name, Cluster: cluster, Advertise: d.Advertise, Labels: d.Labels, Waiting: a.waiting,
+		Options:   a.NodeOptions(),
+		Name:      d.Name,
+		Cluster:   cluster,
+		Advertise: d.Advertise,
+		Labels:    d.Labels,
+		Waiting:   a.waiting,
 	})
 	if err != nil {
 		return a.nameCluster(c.Context, err)
@@ -348,11 +370,14 @@ func (a *Commands) initCluster(c *ucli.Context) error {
 	a.PrintWarnings(res.Warnings)
 	return a.bringUp(c.Context, p, res.NodeID, func(took time.Duration) error {
 		return a.Print(InitOutput{res, readyAfter{took.Seconds()}}, func(w io.Writer) {
-			fmt.Fprintf(w, "Cluster %s created. This machine is its master %s (%s).\n", res.Cluster, res.Name, res.NodeID)
+			fmt.Fprintf(w, "Cluster %s created. This machine is its master %s (%s).\n",
+				res.Cluster, res.Name, res.NodeID)
 			readyLine(w, took)
 			fmt.Fprintf(w, "API address   https://%s\n", res.API)
-			fmt.Fprintf(w, "Admin token   %s (keep it secret; for `piccolo login` on another machine)\n", res.AdminToken)
-			fmt.Fprintf(w, "Recovery key  %s (decrypts backups; move it off this node and keep it in two safe places)\n\n", res.RecoveryKey)
+			fmt.Fprintf(w, "Admin token   %s (keep it secret; for `piccolo login` on another machine)\n",
+				res.AdminToken)
+			fmt.Fprintf(w, "Recovery key  %s (decrypts backups; "+
+				"move it off this node and keep it in two safe places)\n\n", res.RecoveryKey)
 			fmt.Fprintf(w, "Run this on every other board, as root, within 24 hours:\n\n%s\n", res.JoinCommand)
 		})
 	})
@@ -372,21 +397,29 @@ type joinOutput struct {
 
 func (a *Commands) JoinCommand() kit.Command {
 	return kit.Command{
-		Path: "join", Args: "[MASTER[:PORT]]", Usage: "join this board to a cluster",
-		Help: "`piccolo init` prints the join command, and `piccolo token create` prints a new one. Without an address, searches " +
-			"the local network for a master of the token's cluster (`piccolo discover` lists all masters). A token on the " +
-			"command line is visible to all local users while the command runs; use --token-file or PICCOLO_TOKEN to avoid " +
-			"that. It is safe to run again: it resumes an interrupted join and starts the daemon if needed. A node that has " +
-			"already joined needs no token. To join as a master, use --role master with a token from `piccolo token create " +
-			"--role master`.",
+		Path:  "join",
+		Args:  "[MASTER[:PORT]]",
+		Usage: "join this board to a cluster",
+		Help: "`piccolo init` prints the join command, and `piccolo token create` prints a new one. " +
+			"Without an address, " +
+			"searches the local network for a master of the token's cluster (`piccolo discover` lists all masters). " +
+			"A token on the command line is visible to all local users while the command runs; " +
+			"use --token-file or PICCOLO_TOKEN to avoid that. " +
+			"It is safe to run again: it resumes an interrupted join and starts the daemon if needed. " +
+			"A node that has already joined needs no token. " +
+			"To join as a master, use --role master with a token from `piccolo token create --role master`.",
 		Examples: []string{"piccolo join --token pic1.…", "piccolo join 10.0.0.1 --token pic1.…",
 			"piccolo join master.lan:7443 --token-file - --name board-2 --label site=barn < token"},
 		Flags: append(machineFlags(),
 			&ucli.StringFlag{Name: "token", Usage: "join `TOKEN` [$PICCOLO_TOKEN]"},
 			&ucli.StringFlag{Name: "token-file", Usage: "read the join token from `FILE`; - for standard input"},
 			&ucli.StringFlag{Name: "role", Usage: "`ROLE` of this node: sub or master", DefaultText: "sub"},
-			&ucli.BoolFlag{Name: "rekey", Usage: "get the cluster's new keys after \"piccolo recover --new-keys\", keeping this node's identity and volumes"},
-			&ucli.BoolFlag{Name: "set-clock", Usage: "set the clock from the master, for a board without access to a time server"},
+			&ucli.BoolFlag{Name: "rekey", Usage: "get the cluster's new keys after \"piccolo recover --new-keys\", " +
+				"keeping this node's identity and volumes"},
+			&ucli.BoolFlag{
+				Name:  "set-clock",
+				Usage: "set the clock from the master, for a board without access to a time server",
+			},
 		),
 		Local: a.joinCluster,
 	}
@@ -459,7 +492,8 @@ func (a *Commands) joinOptions(c *ucli.Context) (o setup.JoinOptions, err error)
 func (a *Commands) announceJoin(res setup.JoinResult) func(time.Duration) error {
 	return func(took time.Duration) error {
 		return a.Print(joinOutput{res, readyAfter{took.Seconds()}}, func(w io.Writer) {
-			fmt.Fprintf(w, "%s (%s) is a %s of cluster %s, joined through master %s.\n", res.Name, res.NodeID, res.Role, res.Cluster, res.Master)
+			fmt.Fprintf(w, "%s (%s) is a %s of cluster %s, joined through master %s.\n",
+				res.Name, res.NodeID, res.Role, res.Cluster, res.Master)
 			readyLine(w, took)
 		})
 	}
@@ -472,15 +506,18 @@ func (a *Commands) joinedAlready(c *ucli.Context, p place, res setup.JoinResult)
 	case err != nil && kit.Classify(err).Kind != api.KindUnavailable:
 		return err
 	case err != nil:
-		a.Notef("This machine is already in cluster %s, but its daemon is not responding. Starting it now.", res.Cluster)
+		a.Notef("This machine is already in cluster %s, but its daemon is not responding. Starting it now.",
+			res.Cluster)
 		return a.bringUp(c.Context, p, res.NodeID, a.announceJoin(res))
 	case self.ID != res.NodeID:
-		return api.Conflictf("%s belongs to another node: %s", a.Settings.Options().Socket(), display.Sanitize(self.Name)).
+		return api.Conflictf("%s belongs to another node: %s",
+			a.Settings.Options().Socket(), display.Sanitize(self.Name)).
 			WithHint("use --run-dir to specify this node's run directory")
 	case self.Mode == kit.ModeRemoved:
 		return errRemoved(self)
 	}
-	a.Notef("This machine is already in cluster %s. Nothing was changed, and %s was not contacted.", res.Cluster, cmp.Or(display.Sanitize(res.Master), "the master"))
+	a.Notef("This machine is already in cluster %s. Nothing was changed, and %s was not contacted.",
+		res.Cluster, cmp.Or(display.Sanitize(res.Master), "the master"))
 	if len(c.StringSlice("label")) > 0 {
 		a.Notef("To change the node's labels, run: piccolo node label %s KEY=VALUE", res.Name)
 	}
@@ -492,8 +529,12 @@ func (a *Commands) joinedAlready(c *ucli.Context, p place, res setup.JoinResult)
 var errGone = errors.New("this machine is no longer a node of its cluster")
 
 func errRemoved(self api.SelfStatus) error {
-	return &api.Error{Kind: api.KindConflict, Message: errGone.Error() + ": " + display.Sanitize(self.ModeReason), Err: errGone,
-		Hint: "run `piccolo leave` (or `piccolo reset` if the daemon is not running), then join again"}
+	return &api.Error{
+		Kind:    api.KindConflict,
+		Message: errGone.Error() + ": " + display.Sanitize(self.ModeReason),
+		Err:     errGone,
+		Hint:    "run `piccolo leave` (or `piccolo reset` if the daemon is not running), then join again",
+	}
 }
 
 const selfTimeout = 2 * time.Second

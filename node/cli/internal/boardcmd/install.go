@@ -29,23 +29,37 @@ const BoardsUsage = "[NAME=][USER@]HOST[:PORT]…"
 
 func ProvisionFlags() []ucli.Flag {
 	return append([]ucli.Flag{
-		&ucli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE` that lists the boards, each with address, name, role, labels"},
+		&ucli.StringFlag{
+			Name:    "file",
+			Aliases: []string{"f"},
+			Usage:   "`FILE` that lists the boards, each with address, name, role, labels",
+		},
 		&ucli.StringSliceFlag{Name: "label", Usage: "label for every board as `KEY=VALUE`; may be repeated"},
 		&ucli.StringFlag{Name: "storage", Usage: "keep each new node's storage on the disk that is mounted at `DIR`"},
-		&ucli.BoolFlag{Name: "dry-run", Usage: "inspect the boards and show what would be done without changing anything"},
+		&ucli.BoolFlag{
+			Name:  "dry-run",
+			Usage: "inspect the boards and show what would be done without changing anything",
+		},
 		&ucli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "SSH private key `FILE`"},
 		&ucli.StringFlag{Name: "ssh-config", Usage: "SSH configuration `FILE`", DefaultText: "~/.ssh/config"},
-		&ucli.StringFlag{Name: "sudo-password-file", Usage: "read the boards' sudo password from `FILE`; - for standard input", DefaultText: "prompt"},
+		&ucli.StringFlag{
+			Name:        "sudo-password-file",
+			Usage:       "read the boards' sudo password from `FILE`; - for standard input",
+			DefaultText: "prompt",
+		},
 	}, releaseFlags()...)
 }
 
 func (a *Commands) InstallCommand() kit.Command {
 	return kit.Command{
-		Path: "install", Synopsis: BoardsUsage, Usage: "create a cluster from new boards over SSH",
-		Help: "Connects to each board with your ssh client, installs Podman and piccolo, reboots the board if necessary, and " +
-			"makes the first board the master. Then logs this machine in to the cluster and moves the recovery key here. A " +
-			"failure on one board does not stop the others; run the same command again to resume. Existing nodes are never " +
-			"reset or upgraded.",
+		Path:     "install",
+		Synopsis: BoardsUsage,
+		Usage:    "create a cluster from new boards over SSH",
+		Help: "Connects to each board with your ssh client, installs Podman and piccolo, " +
+			"reboots the board if necessary, and makes the first board the master. " +
+			"Then logs this machine in to the cluster and moves the recovery key here. " +
+			"A failure on one board does not stop the others; run the same command again to resume. " +
+			"Existing nodes are never reset or upgraded.",
 		Examples: []string{"piccolo install pi@10.0.0.11 pi@10.0.0.12 pi@10.0.0.13",
 			"piccolo install --masters 3 kitchen=pi@10.0.0.11 hall=pi@10.0.0.12 attic=pi@10.0.0.13",
 			"piccolo install -f boards.yaml --dry-run"},
@@ -136,7 +150,8 @@ func (a *Commands) provisionOptions(c *ucli.Context, addresses []string) (o prov
 	connects := c.Command.Name == "add" || c.Command.Name == "replace"
 	for _, s := range settings.Table() {
 		if s.Node && c.IsSet(s.Name) && (s.Name != "network" || c.Command.Name != "install") && (s.Name != "run-dir" || !connects) {
-			return o, api.Invalidf("flag --%s is not passed to the boards", s.Name).WithHint("set it in /etc/piccolo/piccolo.yaml on each board")
+			return o, api.Invalidf("flag --%s is not passed to the boards", s.Name).
+				WithHint("set it in /etc/piccolo/piccolo.yaml on each board")
 		}
 	}
 	if o.Boards, err = a.listedBoards(c, addresses); err != nil {
@@ -144,7 +159,8 @@ func (a *Commands) provisionOptions(c *ucli.Context, addresses []string) (o prov
 	}
 	if len(o.Boards) == 0 {
 		return o, api.Invalidf("%s: no boards specified", c.Command.HelpName).
-			WithHint("list the boards, as in pi@10.0.0.11 pi@10.0.0.12, or use -f boards.yaml; on the board itself, run `piccolo init` or `piccolo join`")
+			WithHint("list the boards, as in pi@10.0.0.11 pi@10.0.0.12, or use -f boards.yaml; " +
+				"on the board itself, run `piccolo init` or `piccolo join`")
 	}
 	for _, f := range [][2]string{{"identity", "-i"}, {"ssh-config", "-F"}} {
 		if c.IsSet(f[0]) {
@@ -163,13 +179,16 @@ func (a *Commands) provisionOptions(c *ucli.Context, addresses []string) (o prov
 		o.SudoPassword = strings.TrimSuffix(string(line), "\r")
 	}
 	if in, ok := a.Streams.In.(*os.File); ok && a.IsTerminal(in) {
-		o.AskPassword = func(ctx context.Context, address string) (string, error) { return a.askSudoPassword(ctx, in, address) }
+		o.AskPassword = func(ctx context.Context, address string) (string, error) {
+			return a.askSudoPassword(ctx, in, address)
+		}
 	}
 	o.DryRun, o.Progress = c.Bool("dry-run"), a.boardProgress(o.Boards)
 	return o, nil
 }
 
-// listedBoards returns the boards from --file and the arguments, with --label, --role and --storage applied as defaults.
+// listedBoards returns the boards from --file and the arguments, with --label, --role and --storage applied as
+// defaults.
 func (a *Commands) listedBoards(c *ucli.Context, addresses []string) (boards []provision.Board, err error) {
 	if c.IsSet("file") {
 		text, err := a.ReadFile(c.String("file"))
@@ -182,7 +201,8 @@ func (a *Commands) listedBoards(c *ucli.Context, addresses []string) (boards []p
 	}
 	for _, word := range addresses {
 		if ext := filepath.Ext(word); ext == ".yaml" || ext == ".yml" {
-			return nil, api.Invalidf("invalid board %q", topology.Shorten(word)).WithHint("use -f to read the boards from a file")
+			return nil, api.Invalidf("invalid board %q", topology.Shorten(word)).
+				WithHint("use -f to read the boards from a file")
 		}
 		b, err := provision.ParseBoard(word)
 		if err != nil {
@@ -262,8 +282,19 @@ func (a *Commands) printInstalled(answer InstallOutput) error {
 }
 
 func (a *Commands) InstallPage(w io.Writer, answer InstallOutput) {
-	colors := map[provision.State]display.Color{provision.StateReady: display.Green, provision.StateWaiting: display.Yellow, provision.StateRefused: display.Red, provision.StateFailed: display.Red}
-	g := &kit.Grid{Session: a.Session, Head: []string{"BOARD", "NODE", "ROLE", "STATE", "SYSTEM"}, Tint: map[int]func(string) display.Color{3: func(s string) display.Color { return colors[provision.State(s)] }}}
+	colors := map[provision.State]display.Color{
+		provision.StateReady:   display.Green,
+		provision.StateWaiting: display.Yellow,
+		provision.StateRefused: display.Red,
+		provision.StateFailed:  display.Red,
+	}
+	g := &kit.Grid{
+		Session: a.Session,
+		Head:    []string{"BOARD", "NODE", "ROLE", "STATE", "SYSTEM"},
+		Tint: map[int]func(string) display.Color{
+			3: func(s string) display.Color { return colors[provision.State(s)] },
+		},
+	}
 	for _, b := range answer.Boards {
 		g.Add(b.Address, b.Name, string(b.Role), string(b.State), b.System)
 	}
@@ -284,10 +315,12 @@ func (a *Commands) InstallPage(w io.Writer, answer InstallOutput) {
 		lines = append(lines, problemLines(nil, &f)...)
 	}
 	if c := answer.Context; c != nil {
-		lines = append(lines, fmt.Sprintf("Logged in to cluster %s at %s; the current context is %s.", c.Cluster, c.Server, c.Name))
+		lines = append(lines, fmt.Sprintf("Logged in to cluster %s at %s; the current context is %s.",
+			c.Cluster, c.Server, c.Name))
 	}
 	if answer.RecoveryKey != "" {
-		lines = append(lines, fmt.Sprintf("The recovery key was moved to %s. Copy it to a second safe place: backups cannot be decrypted without it.", answer.RecoveryKey))
+		lines = append(lines, fmt.Sprintf("The recovery key was moved to %s. "+
+			"Copy it to a second safe place: backups cannot be decrypted without it.", answer.RecoveryKey))
 	}
 	switch {
 	case answer.DryRun:

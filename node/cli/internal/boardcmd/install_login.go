@@ -58,7 +58,8 @@ func (a *Commands) loginThrough(ctx context.Context, cluster string, m *provisio
 		return nil, err
 	}
 	if unreached != nil {
-		a.Notef("Warning: this machine can reach the master over SSH but not at %s. Open that port, or forward it (ssh -N -L %s:localhost:%[2]s BOARD) and add --server https://localhost:%[2]s to commands.", s.Server, port)
+		a.Notef("Warning: this machine can reach the master over SSH but not at %s. "+
+			"Open that port, or forward it (ssh -N -L %s:localhost:%[2]s BOARD) and add --server https://localhost:%[2]s to commands.", s.Server, port)
 	}
 	return &kit.ContextLine{s.Name, s.Server, s.Cluster, true}, nil
 }

@@ -26,9 +26,10 @@ import (
 
 func (a *Commands) LeaveCommand() kit.Command {
 	return kit.Command{
-		Path: "leave", Usage: "remove this node from its cluster",
-		Help: "Requires the local daemon. Stops the containers and deletes the node's identity. Containers and volumes are kept, " +
-			"but joining another cluster removes the containers.",
+		Path:  "leave",
+		Usage: "remove this node from its cluster",
+		Help: "Requires the local daemon. Stops the containers and deletes the node's identity. " +
+			"Containers and volumes are kept, but joining another cluster removes the containers.",
 		Examples: []string{"piccolo leave", "piccolo leave --yes"},
 		Flags:    []ucli.Flag{kit.YesFlag()},
 		Local: func(c *ucli.Context) error {
@@ -46,7 +47,8 @@ func (a *Commands) LeaveCommand() kit.Command {
 			if err := a.Confirm(c, "This node will leave its cluster, and its containers will be stopped. To return, it must join again."+awaited+" Continue?"); err != nil {
 				return err
 			}
-			text := "This node has left its cluster: its containers are stopped, its volumes are kept, and its identity is deleted." + awaited
+			text := "This node has left its cluster: its containers are stopped, its volumes are kept, " +
+				"and its identity is deleted." + awaited
 			if st.Value.Self.Mode == kit.ModeRemoved {
 				text = "This node was already removed from its cluster. Its local identity is now deleted."
 			}
@@ -63,9 +65,11 @@ func (a *Commands) LeaveCommand() kit.Command {
 
 func (a *Commands) ResetCommand() kit.Command {
 	return kit.Command{
-		Path: "reset", Usage: "delete this node's identity, keys and data",
-		Help: "The daemon must be stopped first. Resetting the only master destroys the cluster. Containers, images and the " +
-			"configuration file are kept, but joining another cluster removes the containers.",
+		Path:  "reset",
+		Usage: "delete this node's identity, keys and data",
+		Help: "The daemon must be stopped first. Resetting the only master destroys the cluster. " +
+			"Containers, images and the configuration file are kept, " +
+			"but joining another cluster removes the containers.",
 		Examples: []string{"piccolo reset", "systemctl stop piccolo && piccolo reset --yes"},
 		Flags:    []ucli.Flag{kit.YesFlag()},
 		Local: func(c *ucli.Context) error {
@@ -77,7 +81,8 @@ func (a *Commands) ResetCommand() kit.Command {
 				return a.PrintLine(op.Outcome{Done: "nothing"},
 					"No node found in %s; nothing was deleted. This machine is not in a cluster.\n", dir)
 			}
-			question := fmt.Sprintf("Everything in %s will be deleted: the node's identity and keys and, on a master, the cluster's data. Continue?", dir)
+			question := fmt.Sprintf("Everything in %s will be deleted: the node's identity and keys and, "+
+				"on a master, the cluster's data. Continue?", dir)
 			a.warnAboutKey("copy it first")
 			if err := a.Confirm(c, question); err != nil {
 				return err
@@ -92,7 +97,8 @@ func (a *Commands) ResetCommand() kit.Command {
 			if err := a.disableService(c.Context); err != nil {
 				return err
 			}
-			return a.PrintLine(op.Outcome{Done: "reset"}, "Deleted the node in %s. This machine is no longer in a cluster.\n", dir)
+			return a.PrintLine(op.Outcome{Done: "reset"}, "Deleted the node in %s. "+
+				"This machine is no longer in a cluster.\n", dir)
 		},
 	}
 }
@@ -108,7 +114,9 @@ func awaitedVolumes(volumes, restores []string) string {
 	if len(restores) > 0 {
 		keep = " Otherwise, " + strings.Join(restores, ", and ") + "."
 	}
-	return display.Sanitize(fmt.Sprintf(" Volumes on the node: %s. Their services will wait until it returns.%s To start without the data, run the command that `piccolo app show %s` names.",
+	return display.Sanitize(fmt.Sprintf(" Volumes on the node: %s. "+
+		"Their services will wait until it returns.%s To start without the data, "+
+		"run the command that `piccolo app show %s` names.",
 		strings.Join(volumes, ", "), keep, app))
 }
 
@@ -116,7 +124,8 @@ func awaitedVolumes(volumes, restores []string) string {
 func (a *Commands) warnAboutKey(remedy string) {
 	path := filepath.Join(a.Settings["data-dir"], datadir.RecoveryKeyFile)
 	if _, err := os.Lstat(path); err == nil {
-		a.Notef("Warning: %s will be deleted too. Without a copy, the cluster's backups can never be decrypted (%s).", path, remedy)
+		a.Notef("Warning: %s will be deleted too. Without a copy, the cluster's backups can never be decrypted (%s).",
+			path, remedy)
 	}
 }
 

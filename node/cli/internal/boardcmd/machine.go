@@ -35,7 +35,17 @@ type Machine struct {
 }
 
 func ThisMachine() Machine {
-	return Machine{Init: setup.Init, Restore: setup.Restore, Join: setup.Join, NewKeys: setup.NewKeys, Run: runNode, Reset: setup.Reset, Traces: setup.Traces, Check: preflight.Check, Discover: discovery.Discover}
+	return Machine{
+		Init:     setup.Init,
+		Restore:  setup.Restore,
+		Join:     setup.Join,
+		NewKeys:  setup.NewKeys,
+		Run:      runNode,
+		Reset:    setup.Reset,
+		Traces:   setup.Traces,
+		Check:    preflight.Check,
+		Discover: discovery.Discover,
+	}
 }
 
 // runNode runs the daemon, using the environment's proxy settings for registries.

@@ -51,8 +51,7 @@ func (a *Commands) resetClock(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := a.Confirm(c, "The cluster's time will go back to this node's clock, "+a.Now().UTC().Format(time.DateTime)+" UTC. "+
-		"Certificates, tokens and API keys that expire after that will be valid again, unless they were revoked. Continue?"); err != nil {
+	if err := a.Confirm(c, "The cluster's time will go back to this node's clock, "+a.Now().UTC().Format(time.DateTime)+" UTC. Certificates, tokens and API keys that expire after that will be valid again, unless they were revoked. Continue?"); err != nil {
 		return err
 	}
 	daemon := &pausedDaemon{a: a, service: p.service}
@@ -66,7 +65,8 @@ func (a *Commands) resetClock(c *ucli.Context) error {
 		return err
 	}
 	return a.PrintLine(map[string]any{"time": now.UTC()},
-		"This master's time is now %s UTC. Repeat this on any other master. Subs follow if their own clocks are right.\n", now.UTC().Format(time.DateTime))
+		"This master's time is now %s UTC. Repeat this on any other master. "+
+			"Subs follow if their own clocks are right.\n", now.UTC().Format(time.DateTime))
 }
 
 // newKeysOutput is the output of `piccolo recover --new-keys -o json`.
@@ -80,12 +80,16 @@ func (a *Commands) newKeys(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := a.Confirm(c, "The cluster's CA and keys will be replaced, and all tokens, API keys and passwords revoked. "+
-		"Every other node is cut off until you run a command on it; its containers keep running. Continue?"); err != nil {
+	if err := a.Confirm(c, "The cluster's CA and keys will be replaced, and all tokens, API keys and passwords revoked. Every other node is cut off until you run a command on it; its containers keep running. Continue?"); err != nil {
 		return err
 	}
 	daemon := &pausedDaemon{a: a, service: p.service}
-	res, err := a.Machine.NewKeys(c.Context, setup.NewKeysOptions{Options: a.NodeOptions(), Stop: daemon.stop, Progress: a.Step, ResetClock: c.Bool("clock")})
+	res, err := a.Machine.NewKeys(c.Context, setup.NewKeysOptions{
+		Options:    a.NodeOptions(),
+		Stop:       daemon.stop,
+		Progress:   a.Step,
+		ResetClock: c.Bool("clock"),
+	})
 	if err != nil {
 		return daemon.resume(c.Context, err)
 	}
@@ -99,12 +103,14 @@ func newKeysPage(w io.Writer, res setup.NewKeysResult, took time.Duration) {
 	fmt.Fprintf(w, "Cluster %s has new keys, and %s is its only master.\n", res.Cluster, res.Name)
 	readyLine(w, took)
 	fmt.Fprintf(w, "Admin token   %s (for `piccolo login`; create API keys and set passwords again)\n", res.AdminToken)
-	fmt.Fprintf(w, "Recovery key  %s (decrypts new backups; move it off this node and keep it in two safe places)\n", res.RecoveryKey)
+	fmt.Fprintf(w, "Recovery key  %s (decrypts new backups; move it off this node and keep it in two safe places)\n",
+		res.RecoveryKey)
 	if res.OldRecoveryKey != "" {
 		fmt.Fprintf(w, "Previous key  %s (decrypts older backups; move it too)\n", res.OldRecoveryKey)
 	}
 	if len(res.Nodes) > 0 {
-		fmt.Fprintf(w, "\nRun this on %s, as root, within 24 hours:\n\n%s\n", display.Sanitize(strings.Join(res.Nodes, ", ")), res.JoinCommand)
+		fmt.Fprintf(w, "\nRun this on %s, as root, within 24 hours:\n\n%s\n",
+			display.Sanitize(strings.Join(res.Nodes, ", ")), res.JoinCommand)
 	}
 	fmt.Fprintln(w, "\nThen:")
 	for _, name := range res.Masters {
@@ -112,7 +118,9 @@ func newKeysPage(w io.Writer, res setup.NewKeysResult, took time.Duration) {
 	}
 	fmt.Fprintln(w, "  - Start the apps that you stopped.")
 	if len(res.Secrets) > 0 {
-		fmt.Fprintf(w, "  - Change these secrets, which the old keys revealed: %s.\n", display.Sanitize(strings.Join(res.Secrets, ", ")))
+		fmt.Fprintf(w, "  - Change these secrets, which the old keys revealed: %s.\n",
+			display.Sanitize(strings.Join(res.Secrets, ", ")))
 	}
-	fmt.Fprintln(w, "  - Change the credentials of backup targets, and link parent and child clusters again: see /usr/local/share/piccolo/docs/recovery.md.")
+	fmt.Fprintln(w, "  - Change the credentials of backup targets, and link parent and child clusters again: "+
+		"see /usr/local/share/piccolo/docs/recovery.md.")
 }

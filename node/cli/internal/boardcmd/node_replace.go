@@ -43,7 +43,8 @@ func (a *Commands) replaceNode(c *ucli.Context, conn *client.HTTP, arg []string)
 	}
 	board := &o.Boards[0]
 	if board.Name != "" {
-		return api.Invalidf("the new board takes the name of the node that it replaces").WithHint("omit %s=", board.Name)
+		return api.Invalidf("the new board takes the name of the node that it replaces").
+			WithHint("omit %s=", board.Name)
 	}
 	r, cluster, err := a.openReplacement(c.Context, conn, arg[0])
 	if err != nil {
@@ -108,7 +109,12 @@ func (a *Commands) openReplacement(
 }
 
 // confirmReplacement shows what the removal means for the node's data, also with --yes, and asks for consent.
-func (a *Commands) confirmReplacement(c *ucli.Context, conn *client.HTTP, r *replace.Replacement, address string) error {
+func (a *Commands) confirmReplacement(
+	c *ucli.Context,
+	conn *client.HTTP,
+	r *replace.Replacement,
+	address string,
+) error {
 	name, role := display.Sanitize(r.Old.Name), display.Sanitize(string(r.Old.Role))
 	if r.Removed {
 		a.Notef("Resuming: the old %s %s was already removed.", role, name)

@@ -31,18 +31,29 @@ type recovered struct {
 
 func (a *Commands) RecoverCommand() kit.Command {
 	return kit.Command{
-		Path: "recover", Usage: "make this master the active one after the others are lost",
-		Help: "Run this on a standby whose active master is permanently lost, or on the last of three masters. Requires the local " +
-			"daemon.\nWarns about possibly missing data first. All nodes reconnect automatically, and a lost master that " +
-			"returns becomes a standby.\nIf a master was stolen, remove it with \"piccolo node rm\", and then use --new-keys. " +
-			"That replaces the cluster's CA and all keys and tokens, and prints a command to run on every other node.\n" +
+		Path:  "recover",
+		Usage: "make this master the active one after the others are lost",
+		Help: "Run this on a standby whose active master is permanently lost, or on the last of three masters. " +
+			"Requires the local daemon.\nWarns about possibly missing data first. " +
+			"All nodes reconnect automatically, and a lost master that returns becomes a standby.\n" +
+			"If a master was stolen, remove it with \"piccolo node rm\", and then use --new-keys. " +
+			"That replaces the cluster's CA and all keys and tokens, " +
+			"and prints a command to run on every other node.\n" +
 			"If a wrong clock has moved the cluster's time ahead, set the clocks, and then use --clock on each master.",
-		Examples: []string{"piccolo recover", "piccolo recover --yes -o json", "piccolo recover --new-keys", "piccolo recover --clock"},
+		Examples: []string{
+			"piccolo recover",
+			"piccolo recover --yes -o json",
+			"piccolo recover --new-keys",
+			"piccolo recover --clock",
+		},
 		Flags: []ucli.Flag{
 			kit.YesFlag(),
 			&ucli.BoolFlag{Name: "new-keys", Usage: "replace the cluster's CA, keys and tokens"},
 			&ucli.BoolFlag{Name: "clock", Usage: "set the cluster's time back to this node's clock"},
-			&ucli.BoolFlag{Name: "foreground", Usage: "with --new-keys, run the daemon in this terminal instead of under systemd"},
+			&ucli.BoolFlag{
+				Name:  "foreground",
+				Usage: "with --new-keys, run the daemon in this terminal instead of under systemd",
+			},
 		},
 		Local: a.recover,
 	}
@@ -80,14 +91,20 @@ func (a *Commands) recover(c *ucli.Context) error {
 	// --yes consents to the recovery, not to the loss of an app's data.
 	defer volume.OfferTakeovers(op.WithTerminal(c.Context, adapter.TerminalOf(a.Session, c, conn)), conn, !c.Bool("yes"))
 	return a.PrintLine(done,
-		"%s is now the active master (epoch %d, after %.1f s). The nodes will reconnect automatically.\n", done.Node, done.Epoch, done.Seconds)
+		"%s is now the active master (epoch %d, after %.1f s). The nodes will reconnect automatically.\n",
+		done.Node, done.Epoch, done.Seconds)
 }
 
 // notRunning adds a hint to err if the daemon is not running.
 func (a *Commands) notRunning(err error) error {
 	err = a.notMember(err)
 	if known, ok := errors.AsType[*api.Error](err); ok && kit.NotListening(err) {
-		return &api.Error{Kind: known.Kind, Message: known.Message, Err: err, Hint: "start the daemon with `systemctl start piccolo` (or `piccolo run`), then try again"}
+		return &api.Error{
+			Kind:    known.Kind,
+			Message: known.Message,
+			Err:     err,
+			Hint:    "start the daemon with `systemctl start piccolo` (or `piccolo run`), then try again",
+		}
 	}
 	return err
 }
@@ -96,9 +113,11 @@ func (a *Commands) notRunning(err error) error {
 func (a *Commands) outlookPage(o api.RecoveryOutlook) {
 	newest := fmt.Sprintf("revision %d", o.Revision)
 	if !o.RevisionAt.IsZero() {
-		newest += fmt.Sprintf(", from %s (%s)", o.RevisionAt.Local().Format(time.DateTime), display.Ago(o.RevisionAt, a.Now()))
+		newest += fmt.Sprintf(", from %s (%s)",
+			o.RevisionAt.Local().Format(time.DateTime), display.Ago(o.RevisionAt, a.Now()))
 	}
-	a.Notef("%s would start epoch %d from its copy of the data. Its latest write is %s.", display.Sanitize(o.Node), o.Epoch, newest)
+	a.Notef("%s would start epoch %d from its copy of the data. Its latest write is %s.",
+		display.Sanitize(o.Node), o.Epoch, newest)
 	for _, w := range o.Warnings {
 		a.Notef("  - %s", display.Sanitize(w))
 	}
@@ -130,10 +149,12 @@ func UntilRecovered(ctx context.Context, conn *client.HTTP, epoch uint64) error 
 		return struct{}{}, last
 	}, backoff.WithBackOff(backoff.NewConstantBackOff(100*time.Millisecond)), backoff.WithMaxElapsedTime(0))
 	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("stopped waiting for this node to become the master: %w; the recovery continues, run `piccolo status` to see the progress", ctx.Err())
+		return fmt.Errorf("stopped waiting for this node to become the master: %w; "+
+			"the recovery continues, run `piccolo status` to see the progress", ctx.Err())
 	}
 	if err != nil {
-		return api.Unavailablef("this node did not become the master within %s: %w", recoverTimeout, last).WithHint("run `piccolo status`, and check the log with `journalctl --namespace +piccolo -u piccolo`")
+		return api.Unavailablef("this node did not become the master within %s: %w", recoverTimeout, last).
+			WithHint("run `piccolo status`, and check the log with `journalctl --namespace +piccolo -u piccolo`")
 	}
 	return nil
 }

@@ -18,8 +18,16 @@ import (
 // releaseFlags returns the flags of the commands that install a release on a board.
 func releaseFlags() []ucli.Flag {
 	return []ucli.Flag{
-		&ucli.StringFlag{Name: "release", Usage: "`DIR` of a release, or a file in it", DefaultText: "next to this binary, then ./dist"},
-		&ucli.StringFlag{Name: "key", Usage: "public `KEY` that signed the release, or a file containing it", DefaultText: "the built-in keys"},
+		&ucli.StringFlag{
+			Name:        "release",
+			Usage:       "`DIR` of a release, or a file in it",
+			DefaultText: "next to this binary, then ./dist",
+		},
+		&ucli.StringFlag{
+			Name:        "key",
+			Usage:       "public `KEY` that signed the release, or a file containing it",
+			DefaultText: "the built-in keys",
+		},
 	}
 }
 
@@ -37,7 +45,8 @@ func (a *Commands) openRelease(c *ucli.Context) (*release.Set, error) {
 		return nil, err
 	}
 	if _, err := release.Verify(set.Raw, set.Signature, keys); errors.Is(err, release.ErrUntrusted) {
-		return nil, api.Invalidf("%s: %w", set.Dir, err).WithHint("if you trust the release's publisher, pass their public key with --key")
+		return nil, api.Invalidf("%s: %w", set.Dir, err).
+			WithHint("if you trust the release's publisher, pass their public key with --key")
 	} else if err != nil {
 		return nil, api.Invalidf("%s: %w", set.Dir, err)
 	}

@@ -16,20 +16,27 @@ import (
 // UpgradeCommands returns the commands that work without a master. Package upgrade has the others.
 func (a *Commands) UpgradeCommands() []kit.Command {
 	return []kit.Command{{
-		Path: "upgrade ssh", Synopsis: "[USER@]HOST[:PORT]…",
-		Usage: "upgrade nodes over SSH if their piccolo is too old to upgrade itself",
-		Help: "Connects like `piccolo install` and runs `piccolo upgrade board` on one node at a time, in the usual upgrade " +
-			"order. Stops at the first node that fails; run the same command again to resume.",
+		Path:     "upgrade ssh",
+		Synopsis: "[USER@]HOST[:PORT]…",
+		Usage:    "upgrade nodes over SSH if their piccolo is too old to upgrade itself",
+		Help: "Connects like `piccolo install` and runs `piccolo upgrade board` on one node at a time, " +
+			"in the usual upgrade order. Stops at the first node that fails; run the same command again to resume.",
 		Examples: []string{"piccolo upgrade ssh pi@10.0.0.11 pi@10.0.0.12 --release dist"},
-		Flags:    append(slices.DeleteFunc(ProvisionFlags(), func(f ucli.Flag) bool { return f.Names()[0] == "label" }), gateFlags()...),
-		Local:    a.upgradeOverSSH,
+		Flags: append(slices.DeleteFunc(ProvisionFlags(), func(f ucli.Flag) bool {
+			return f.Names()[0] == "label"
+		}), gateFlags()...),
+		Local: a.upgradeOverSSH,
 	}, {
-		Path: "upgrade board", Usage: "upgrade only this node, with the same health checks and rollback (requires root)",
-		Help: "Use this on a node whose piccolo is too old to upgrade itself, by running the new release's binary there. It does " +
-			"not check whether the cluster can tolerate the node's restart.",
+		Path:  "upgrade board",
+		Usage: "upgrade only this node, with the same health checks and rollback (requires root)",
+		Help: "Use this on a node whose piccolo is too old to upgrade itself, " +
+			"by running the new release's binary there. " +
+			"It does not check whether the cluster can tolerate the node's restart.",
 		Examples: []string{"piccolo upgrade board --release /root/dist", "piccolo upgrade board --back"},
-		Flags:    slices.Concat(releaseFlags(), gateFlags(), []ucli.Flag{&ucli.BoolFlag{Name: "back", Usage: "roll back to the binary that the last upgrade replaced"}}),
-		Local:    a.upgradeBoard,
+		Flags: slices.Concat(releaseFlags(), gateFlags(), []ucli.Flag{
+			&ucli.BoolFlag{Name: "back", Usage: "roll back to the binary that the last upgrade replaced"},
+		}),
+		Local: a.upgradeBoard,
 	}}
 }
 
@@ -41,6 +48,9 @@ func gateFlags() (flags []ucli.Flag) {
 }
 
 func gateOf(c *ucli.Context) (workload.UpgradeGate, error) {
-	g := workload.UpgradeGate{Watch: topology.Duration(c.Duration("watch")), Timeout: topology.Duration(c.Duration("timeout"))}
+	g := workload.UpgradeGate{
+		Watch:   topology.Duration(c.Duration("watch")),
+		Timeout: topology.Duration(c.Duration("timeout")),
+	}
 	return g, g.Validate()
 }

@@ -37,7 +37,11 @@ func launchUpgrade(ctx context.Context, runDir string, trial []byte) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, beginTime)
 	defer cancel()
-	return unit.RunOnce(ctx, "piccolo-upgrade-begin", "Save Piccolo's files before an upgrade", runDir, []string{self, "upgrade-begin", string(trial)})
+	return unit.RunOnce(ctx, "piccolo-upgrade-begin", "Save Piccolo's files before an upgrade", runDir, []string{
+		self,
+		"upgrade-begin",
+		string(trial),
+	})
 }
 
 // beginTrial implements upgrade-begin.
@@ -55,7 +59,11 @@ func (a *Commands) beginTrial(c *ucli.Context) error {
 
 func (a *Commands) upgradeBoard(c *ucli.Context) error {
 	if !a.IsRoot() || !a.Booted() {
-		return &api.Error{Kind: api.KindDenied, Message: "upgrading a node requires root and systemd", Hint: "run it with sudo; without systemd, use install.sh"}
+		return &api.Error{
+			Kind:    api.KindDenied,
+			Message: "upgrading a node requires root and systemd",
+			Hint:    "run it with sudo; without systemd, use install.sh",
+		}
 	}
 	t, err := a.boardTrial(c)
 	if err != nil {
@@ -67,7 +75,8 @@ func (a *Commands) upgradeBoard(c *ucli.Context) error {
 	if err := thisBoard.Begin(c.Context, t); err != nil {
 		return api.Conflictf("cannot upgrade this node: %w", err)
 	}
-	a.Notef("Installing %s. The node must stay healthy for %s.", display.Sanitize(t.Version), display.Span(time.Duration(t.Gate.Watch)))
+	a.Notef("Installing %s. The node must stay healthy for %s.",
+		display.Sanitize(t.Version), display.Span(time.Duration(t.Gate.Watch)))
 	return a.awaitTrial(c.Context)
 }
 
@@ -98,7 +107,8 @@ func (a *Commands) boardTrial(c *ucli.Context) (t upgrade.Trial, err error) {
 	if c.Bool("back") {
 		last, err := thisBoard.Trial()
 		if order.Version = last.Previous.Version; err != nil || order.Version == "" {
-			return t, api.Conflictf("this node has no previous binary to roll back to").WithHint("use install.sh to install any release")
+			return t, api.Conflictf("this node has no previous binary to roll back to").
+				WithHint("use install.sh to install any release")
 		}
 	} else if order, t.Tarball, err = a.boardOrder(c); err != nil {
 		return t, err
@@ -133,7 +143,11 @@ func (a *Commands) boardOrder(c *ucli.Context) (o workload.UpgradeOrder, tarball
 		return o, "", api.Invalidf("%w", err)
 	}
 	t := set.Manifest.Tarballs[release.OwnArch()]
-	o = workload.UpgradeOrder{Version: set.Manifest.Version, Built: set.Manifest.Time, Tarball: workload.UpgradeTarball{Digest: t.Digest, Size: t.Size, UnpackedSize: t.UnpackedSize}}
+	o = workload.UpgradeOrder{
+		Version: set.Manifest.Version,
+		Built:   set.Manifest.Time,
+		Tarball: workload.UpgradeTarball{Digest: t.Digest, Size: t.Size, UnpackedSize: t.UnpackedSize},
+	}
 	tarball, err = filepath.Abs(tarball)
 	return o, tarball, err
 }
@@ -148,7 +162,9 @@ func (a *Commands) awaitTrial(ctx context.Context) error {
 			return a.PrintLine(op.Outcome{Done: "upgraded"}, "This node now runs %s.\n", t.Version)
 		case t.Phase == upgrade.Reverted:
 			return &api.Error{
-				Kind: api.KindInternal, Message: fmt.Sprintf("%s; the node rolled back to %s", t.Reason, t.Before.Version), Hint: "run `journalctl --namespace +piccolo -u piccolo` to see the log",
+				Kind:    api.KindInternal,
+				Message: fmt.Sprintf("%s; the node rolled back to %s", t.Reason, t.Before.Version),
+				Hint:    "run `journalctl --namespace +piccolo -u piccolo` to see the log",
 			}
 		}
 	}

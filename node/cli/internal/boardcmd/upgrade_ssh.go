@@ -23,7 +23,11 @@ func (a *Commands) upgradeOverSSH(c *ucli.Context) error {
 	if o.Release, err = a.openRelease(c); err != nil {
 		return err
 	}
-	done, err := provision.Upgrade(c.Context, o, []string{"--watch=" + c.Duration("watch").String(), "--timeout=" + c.Duration("timeout").String(), "--key=" + a.signer(c, o.Release)})
+	done, err := provision.Upgrade(c.Context, o, []string{
+		"--watch=" + c.Duration("watch").String(),
+		"--timeout=" + c.Duration("timeout").String(),
+		"--key=" + a.signer(c, o.Release),
+	})
 	if err != nil {
 		return err
 	}
@@ -36,7 +40,8 @@ func (a *Commands) upgradeOverSSH(c *ucli.Context) error {
 			g.Write(w)
 		}
 		if len(done) == 0 || !o.DryRun {
-			fmt.Fprintf(w, "These nodes run %s. Use `piccolo upgrade RELEASE` for future upgrades.\n", display.Sanitize(o.Release.Manifest.Version))
+			fmt.Fprintf(w, "These nodes run %s. Use `piccolo upgrade RELEASE` for future upgrades.\n",
+				display.Sanitize(o.Release.Manifest.Version))
 		}
 	})
 }

@@ -27,7 +27,8 @@ type versionOutput struct {
 
 func (a *Commands) VersionCommand() kit.Command {
 	return kit.Command{
-		Path: "version", Usage: "print version information",
+		Path:     "version",
+		Usage:    "print version information",
 		Examples: []string{"piccolo version", "piccolo version -o json"},
 		Local: func(c *ucli.Context) error {
 			b := a.Env.Build
@@ -35,7 +36,8 @@ func (a *Commands) VersionCommand() kit.Command {
 			return a.Print(v, func(w io.Writer) {
 				fmt.Fprintf(w, "piccolo %s %s/%s\n", v.Version, v.OS, v.Arch)
 				if a.Wide() {
-					fmt.Fprintf(w, "commit %s, built %s, %s\n", display.OrDash(v.Commit), display.OrDash(v.BuildTime), v.Go)
+					fmt.Fprintf(w, "commit %s, built %s, %s\n",
+						display.OrDash(v.Commit), display.OrDash(v.BuildTime), v.Go)
 				}
 				if a.Wide() && len(v.Keys) > 0 {
 					var ids []string

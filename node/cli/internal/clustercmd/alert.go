@@ -11,10 +11,17 @@ import (
 
 func (a *Commands) AlertCommands() []kit.Command {
 	return []kit.Command{{
-		Path: "alert", Usage: "manage alerts, silences and notifications",
-		Examples: []string{"piccolo alert ls", "piccolo alert ack ID", "piccolo alert apply alerts.yaml", "piccolo alert test phone"},
+		Path:  "alert",
+		Usage: "manage alerts, silences and notifications",
+		Examples: []string{
+			"piccolo alert ls",
+			"piccolo alert ack ID",
+			"piccolo alert apply alerts.yaml",
+			"piccolo alert test phone",
+		},
 	}, {
-		Path: "alert ls", Usage: "list active alerts, errors first",
+		Path:     "alert ls",
+		Usage:    "list active alerts, errors first",
 		Help:     "Use -o wide to show suggested fixes. A sub lists only its own alerts.",
 		Examples: []string{"piccolo alert ls", "piccolo alert ls -o wide"},
 		Flags:    []ucli.Flag{kit.StaleFlag()},

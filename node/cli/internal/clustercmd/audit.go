@@ -26,25 +26,41 @@ const maxExport = 64 << 20
 
 func (a *Commands) AuditCommands() []kit.Command {
 	return []kit.Command{{
-		Path: "audit", Usage: "show who changed what",
-		Examples: []string{"piccolo audit ls --user anna --since 3d", "piccolo audit export > audit.jsonl", "piccolo audit verify"},
+		Path:  "audit",
+		Usage: "show who changed what",
+		Examples: []string{
+			"piccolo audit ls --user anna --since 3d",
+			"piccolo audit export > audit.jsonl",
+			"piccolo audit verify",
+		},
 	}, {
-		Path: "audit ls", Usage: "list changes and denied requests, oldest first",
-		Examples: []string{"piccolo audit ls", "piccolo audit ls --user anna --since 3d", "piccolo audit ls --app shop --limit 0"},
+		Path:  "audit ls",
+		Usage: "list changes and denied requests, oldest first",
+		Examples: []string{
+			"piccolo audit ls",
+			"piccolo audit ls --user anna --since 3d",
+			"piccolo audit ls --app shop --limit 0",
+		},
 		Flags: []ucli.Flag{
 			&ucli.StringFlag{Name: "user", Usage: "show only entries by `NAME`: a user, a key or root"},
 			&ucli.StringFlag{Name: "app", Usage: "show only entries for `APP`"},
-			&ucli.StringFlag{Name: "since", Usage: "show entries since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z)"},
+			&ucli.StringFlag{
+				Name:  "since",
+				Usage: "show entries since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z)",
+			},
 			&ucli.IntFlag{Name: "limit", Value: 100, Usage: "show the newest `N` entries; 0 for all"},
 		},
 		Run: a.listAudit,
 	}, {
-		Path: "audit export", Usage: "print all entries with their hashes, one JSON object per line",
+		Path:     "audit export",
+		Usage:    "print all entries with their hashes, one JSON object per line",
 		Help:     "The cluster keeps the newest 5,000 entries.",
 		Examples: []string{"piccolo audit export > audit.jsonl"},
 		Run:      a.exportAudit,
 	}, {
-		Path: "audit verify", Args: "[FILE]", Usage: "check the audit log for missing or modified entries",
+		Path:     "audit verify",
+		Args:     "[FILE]",
+		Usage:    "check the audit log for missing or modified entries",
 		Help:     "With FILE, verifies an export without contacting the cluster. Exits with 1 if verification fails.",
 		Examples: []string{"piccolo audit verify", "piccolo audit verify audit.jsonl"},
 		Local:    a.verifyAudit,
@@ -56,11 +72,19 @@ func (a *Commands) listAudit(c *ucli.Context, conn *client.HTTP, _ []string) err
 	if err != nil {
 		return err
 	}
-	list, err := conn.Audit(c.Context, api.AuditQuery{User: c.String("user"), App: c.String("app"), Since: since, Limit: c.Int("limit")})
+	list, err := conn.Audit(c.Context, api.AuditQuery{
+		User:  c.String("user"),
+		App:   c.String("app"),
+		Since: since,
+		Limit: c.Int("limit"),
+	})
 	if err != nil {
 		return err
 	}
-	g := &kit.Grid{Session: a.Session, Head: []string{"ENTRY", "TIME", "USER", "FROM", "OPERATION", "RESOURCE", "OUTCOME"}}
+	g := &kit.Grid{
+		Session: a.Session,
+		Head:    []string{"ENTRY", "TIME", "USER", "FROM", "OPERATION", "RESOURCE", "OUTCOME"},
+	}
 	for _, e := range list {
 		number := ""
 		if e.Sequence > 0 {
@@ -120,7 +144,8 @@ func VerifyExport(file string) (auth.AuditVerdict, error) {
 			continue
 		}
 		if json.Unmarshal(line, &e) != nil || e.Outcome == "" {
-			return auth.AuditVerdict{}, fmt.Errorf("%s: line %d is not an entry from `piccolo audit export`", file, number)
+			return auth.AuditVerdict{}, fmt.Errorf("%s: line %d is not an entry from `piccolo audit export`",
+				file, number)
 		}
 		if entries = append(entries, e); e.Sequence > head.Last {
 			head = auth.AuditHead{First: cmp.Or(head.First, e.Sequence), Last: e.Sequence, Hash: e.Hash}
@@ -142,7 +167,8 @@ func (a *Commands) printVerdict(v auth.AuditVerdict) error {
 		case v.Last == 0:
 			fmt.Fprintln(w, "The audit log has no numbered entries yet.")
 		default:
-			fmt.Fprintf(w, "Entries %d to %d are intact. The hash of the last entry is %s.\n", v.First, v.Last, display.Sanitize(v.Hash))
+			fmt.Fprintf(w, "Entries %d to %d are intact. The hash of the last entry is %s.\n",
+				v.First, v.Last, display.Sanitize(v.Hash))
 		}
 	})
 	if err == nil && len(v.Problems) > 0 {

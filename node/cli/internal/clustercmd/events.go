@@ -21,22 +21,39 @@ import (
 
 func (a *Commands) EventsCommand() kit.Command {
 	return kit.Command{
-		Path: "events", Args: "[APP]", Usage: "show cluster events",
-		Help: "A master shows the events of all nodes in chronological order, including those recorded while a node was offline. " +
-			"A sub shows only its own events.\nA ~ after a time means that the node's clock was not reliable; the time shown is " +
-			"the earliest possible.\nWith -o json and --follow, prints one JSON object per line.",
-		Examples: []string{"piccolo events", "piccolo events -f", "piccolo events shop --limit 20", "piccolo events --since 3h --node roof"},
+		Path:  "events",
+		Args:  "[APP]",
+		Usage: "show cluster events",
+		Help: "A master shows the events of all nodes in chronological order, " +
+			"including those recorded while a node was offline. A sub shows only its own events.\n" +
+			"A ~ after a time means that the node's clock was not reliable; " +
+			"the time shown is the earliest possible.\nWith -o json and --follow, prints one JSON object per line.",
+		Examples: []string{
+			"piccolo events",
+			"piccolo events -f",
+			"piccolo events shop --limit 20",
+			"piccolo events --since 3h --node roof",
+		},
 		Flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "stream new events until Ctrl-C"},
 			&ucli.IntFlag{Name: "limit", Usage: "show the newest `N` events; 0 for the maximum (1000)", Value: 100},
-			&ucli.StringFlag{Name: "since", Usage: "show events since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z, \"2026-03-01 12:00\")"},
+			&ucli.StringFlag{
+				Name: "since",
+				Usage: "show events since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z, " +
+					"\"2026-03-01 12:00\")",
+			},
 			&ucli.StringFlag{Name: "node", Usage: "show only events of `NODE` (name or ID)"},
 			&ucli.StringFlag{Name: "app", Usage: "show only events of `APP`"},
 		},
 		Local: func(c *ucli.Context) error {
-			q := api.EventQuery{Limit: c.Int("limit"), Node: c.String("node"), App: cmp.Or(c.Args().First(), c.String("app"))}
+			q := api.EventQuery{
+				Limit: c.Int("limit"),
+				Node:  c.String("node"),
+				App:   cmp.Or(c.Args().First(), c.String("app")),
+			}
 			if q.Limit < 0 || q.Limit > api.MaxEvents {
-				return api.Invalidf("flag --limit: %d is out of range: must be between 0 and %d", q.Limit, api.MaxEvents)
+				return api.Invalidf("flag --limit: %d is out of range: must be between 0 and %d",
+					q.Limit, api.MaxEvents)
 			}
 			var err error
 			if q.Since, err = a.TimeFlag(c, "since"); err != nil {
@@ -89,13 +106,16 @@ func (a *Commands) eventLine(w io.Writer, e api.Event) {
 	if e.ReceivedAt != nil {
 		message += a.Paint(display.Faint, " (reported later)")
 	}
-	fmt.Fprintf(w, "%s%s %-12s %-16s %s\n", a.Paint(display.Faint, e.At.Local().Format(time.DateTime)), mark, display.Sanitize(e.Kind), display.Sanitize(node), message)
+	fmt.Fprintf(w, "%s%s %-12s %-16s %s\n",
+		a.Paint(display.Faint, e.At.Local().Format(time.DateTime)), mark, display.Sanitize(e.Kind), display.Sanitize(node), message)
 }
 
 // followEvents prints the matching events and then streams new ones.
 func (a *Commands) followEvents(c *ucli.Context, conn *client.HTTP, q api.EventQuery) error {
 	t := &eventTail{app: a, conn: conn, query: q}
-	err := conn.Watch(c.Context, []string{feed.KindEvent}, "", func(ch feed.Change) error { return t.change(c.Context, ch) })
+	err := conn.Watch(c.Context, []string{feed.KindEvent}, "", func(ch feed.Change) error {
+		return t.change(c.Context, ch)
+	})
 	if c.Context.Err() != nil {
 		return nil // Ctrl-C is the normal way to stop
 	}
@@ -111,8 +131,8 @@ type eventTail struct {
 	// synced is set when the stream's initial snapshot ends. snapshot buffers its events until the list is fetched.
 	synced   bool
 	snapshot []api.Event
-	// listed is set after the first list. shown holds the newest events that were printed or skipped, and reported holds
-	// those that the stream may still repeat.
+	// listed is set after the first list. shown holds the newest events that were printed or skipped, and reported
+	// holds those that the stream may still repeat.
 	listed   bool
 	shown    []api.Event
 	reported api.Remembered

@@ -19,18 +19,29 @@ import (
 
 func (a *Commands) NetworkCommands() []kit.Command {
 	return []kit.Command{{
-		Path: "network", Usage: "inspect the cluster network",
+		Path:     "network",
+		Usage:    "inspect the cluster network",
 		Examples: []string{"piccolo network ls", "piccolo network show shop/web", "piccolo network ls --links"},
 	}, {
-		Path: "network ls", Usage: "list networks, their services and how many instances are serving",
+		Path:     "network ls",
+		Usage:    "list networks, their services and how many instances are serving",
 		Help:     "Each service has a fixed address. PORTS lists the ports published on every node.",
 		Examples: []string{"piccolo network ls", "piccolo network ls --links", "piccolo network ls -o json"},
-		Flags:    []ucli.Flag{&ucli.BoolFlag{Name: "links", Usage: "test the links from the queried node to the other nodes instead"}, kit.StaleFlag()},
-		Run:      a.listNetworks,
+		Flags: []ucli.Flag{
+			&ucli.BoolFlag{Name: "links", Usage: "test the links from the queried node to the other nodes instead"},
+			kit.StaleFlag(),
+		},
+		Run: a.listNetworks,
 	}, {
-		Path: "network show", Args: "NETWORK|APP|SERVICE|APP/SERVICE", Usage: "show the names, ports and endpoints of services",
-		Examples: []string{"piccolo network show shop/web", "piccolo network show shop", "piccolo network show shop_default",
-			"piccolo network show shop/web -o json"},
+		Path:  "network show",
+		Args:  "NETWORK|APP|SERVICE|APP/SERVICE",
+		Usage: "show the names, ports and endpoints of services",
+		Examples: []string{
+			"piccolo network show shop/web",
+			"piccolo network show shop",
+			"piccolo network show shop_default",
+			"piccolo network show shop/web -o json",
+		},
 		Flags: []ucli.Flag{kit.StaleFlag()},
 		Run:   a.showNetwork,
 	}}
@@ -60,7 +71,8 @@ func (a *Commands) showNetwork(c *ucli.Context, conn *client.HTTP, arg []string)
 		return !slices.Contains([]string{v.App, v.Service, v.App + "/" + v.Service}, arg[0]) && !on(v, arg[0])
 	})
 	if len(services) == 0 {
-		return api.NotFoundf("network, app or service %s not found on the cluster network", topology.Shorten(arg[0])).WithHint("run `piccolo network ls` to list them")
+		return api.NotFoundf("network, app or service %s not found on the cluster network", topology.Shorten(arg[0])).
+			WithHint("run `piccolo network ls` to list them")
 	}
 	return a.Print(services, func(w io.Writer) {
 		for n, v := range services {
@@ -89,7 +101,10 @@ func (a *Commands) networkTable(n api.Network) *kit.Grid {
 }
 
 func (a *Commands) linkTable(links []api.NetworkLink) *kit.Grid {
-	g := &kit.Grid{Session: a.Session, Head: []string{"FROM", "TO", "KIND", "ADDRESS", "RECEIVED", "SENT", "ROUND TRIP", "LOSS", "REASON"}}
+	g := &kit.Grid{
+		Session: a.Session,
+		Head:    []string{"FROM", "TO", "KIND", "ADDRESS", "RECEIVED", "SENT", "ROUND TRIP", "LOSS", "REASON"},
+	}
 	for _, l := range links {
 		roundTrip := ""
 		if l.RoundTripMS > 0 {
@@ -106,10 +121,12 @@ func (a *Commands) networkService(w io.Writer, v api.NetworkService) {
 		fmt.Fprintf(w, "  on %s as %s\n", display.Sanitize(n.Network), display.Sanitize(strings.Join(n.Names, ", ")))
 	}
 	for _, run := range portRuns(v.Ports) {
-		fmt.Fprintf(w, "  port %s on every node forwards to container port %s\n", PortList(run), portRange(run[0].ContainerPort, len(run)))
+		fmt.Fprintf(w, "  port %s on every node forwards to container port %s\n",
+			PortList(run), portRange(run[0].ContainerPort, len(run)))
 	}
 	if v.Host != "" {
-		fmt.Fprintf(w, "  http://%s and https://%s route to this service on every node\n", display.Sanitize(v.Host), display.Sanitize(v.Host))
+		fmt.Fprintf(w, "  http://%s and https://%s route to this service on every node\n",
+			display.Sanitize(v.Host), display.Sanitize(v.Host))
 	}
 	if len(v.Endpoints) == 0 {
 		fmt.Fprintln(w, "  no instances are running or starting")

@@ -21,51 +21,75 @@ import (
 
 func (a *Commands) NodeCommands() []kit.Command {
 	return []kit.Command{{
-		Path: "node", Usage: "manage nodes",
+		Path:     "node",
+		Usage:    "manage nodes",
 		Help:     "NODE is a name or an ID.",
 		Examples: []string{"piccolo node ls", "piccolo node show board-2"},
 	}, {
-		Path: "node ls", Usage: "list the nodes",
+		Path:     "node ls",
+		Usage:    "list the nodes",
 		Examples: []string{"piccolo node ls", "piccolo node ls -o wide"},
 		Flags:    []ucli.Flag{kit.StaleFlag()},
 		Run:      a.listNodes,
 	}, {
-		Path: "node show", Args: "NODE", Usage: "show the details of a node",
+		Path:     "node show",
+		Args:     "NODE",
+		Usage:    "show the details of a node",
 		Examples: []string{"piccolo node show board-2", "piccolo node show board-2 -o yaml"},
 		Flags:    []ucli.Flag{kit.StaleFlag()},
 		Run:      a.showNode,
 	}, {
-		Path: "node set", Args: "NODE", Usage: "set a node's site or the ports that it publishes",
-		Help:     "The site is stored in the node's \"site\" label. Running containers are not moved. Websites require both ports 80 and 443.",
+		Path:  "node set",
+		Args:  "NODE",
+		Usage: "set a node's site or the ports that it publishes",
+		Help: "The site is stored in the node's \"site\" label. Running containers are not moved. " +
+			"Websites require both ports 80 and 443.",
 		Examples: []string{"piccolo node set board-2 --site farm", "piccolo node set cloud --ports 80,443"},
 		Flags: []ucli.Flag{
 			&ucli.StringFlag{Name: "site", Usage: "`SITE`, such as farm; empty for the default site"},
-			&ucli.StringFlag{Name: "ports", Usage: "publish only these `PORTS` on the node: a list such as 80,443,8000-8010, none or all"},
+			&ucli.StringFlag{
+				Name:  "ports",
+				Usage: "publish only these `PORTS` on the node: a list such as 80,443,8000-8010, none or all",
+			},
 		},
 		Run: a.setNode,
 	}, {
-		Path: "node label", Args: "NODE KEY=VALUE…", Synopsis: "NODE KEY=VALUE… KEY-…", Usage: "set or remove labels of a node",
+		Path:     "node label",
+		Args:     "NODE KEY=VALUE…",
+		Synopsis: "NODE KEY=VALUE… KEY-…",
+		Usage:    "set or remove labels of a node",
 		Help:     "KEY=VALUE sets a label and KEY- removes it.",
 		Examples: []string{"piccolo node label board-2 site=barn", "piccolo node label board-2 site-"},
 		Run:      a.labelNode,
 	}, {
-		Path: "node rename", Args: "NODE NAME", Usage: "rename a node",
-		Help:     "Nothing is restarted. Apps pinned to the node by its old name stay on it, and no other node can take that name.",
+		Path:  "node rename",
+		Args:  "NODE NAME",
+		Usage: "rename a node",
+		Help: "Nothing is restarted. " +
+			"Apps pinned to the node by its old name stay on it, and no other node can take that name.",
 		Examples: []string{"piccolo node rename board-2 kitchen"},
 		Run:      a.renameNode,
 	}, {
-		Path: "node log-level", Args: "NODE LEVEL", Usage: "set a node's log level",
-		Help: "LEVEL is debug, info, warn, error, or default to use the cluster's level. A log_level in the node's configuration " +
-			"file takes precedence.",
+		Path:  "node log-level",
+		Args:  "NODE LEVEL",
+		Usage: "set a node's log level",
+		Help: "LEVEL is debug, info, warn, error, or default to use the cluster's level. " +
+			"A log_level in the node's configuration file takes precedence.",
 		Examples: []string{"piccolo node log-level board-2 debug", "piccolo node log-level board-2 default"},
 		Run:      a.setLogLevel,
 	}, {
-		Path: "node plan", Synopsis: "NODE", Usage: "compare a node's plan with the masters' plan, and resolve conflicts",
-		Help: "After a restore from an older backup, a node may be running apps that the masters have lost. It keeps them and " +
-			"reports a conflict.\nUse --accept to apply the masters' plan. To keep the apps instead, deploy them again and " +
-			"remove any that you no longer want.\nOnce both plans match, the node adopts the masters' plan automatically, " +
-			"without restarting anything.",
-		Examples: []string{"piccolo node plan board-2", "piccolo node plan board-2 --accept", "piccolo node plan --all --accept --yes"},
+		Path:     "node plan",
+		Synopsis: "NODE",
+		Usage:    "compare a node's plan with the masters' plan, and resolve conflicts",
+		Help: "After a restore from an older backup, a node may be running apps that the masters have lost. " +
+			"It keeps them and reports a conflict.\nUse --accept to apply the masters' plan. " +
+			"To keep the apps instead, deploy them again and remove any that you no longer want.\n" +
+			"Once both plans match, the node adopts the masters' plan automatically, without restarting anything.",
+		Examples: []string{
+			"piccolo node plan board-2",
+			"piccolo node plan board-2 --accept",
+			"piccolo node plan --all --accept --yes",
+		},
 		Flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "all", Usage: "select all nodes with a conflicting plan"},
 			&ucli.BoolFlag{Name: "accept", Usage: "apply the masters' plan"},
@@ -82,47 +106,75 @@ func (a *Commands) NodeCommands() []kit.Command {
 
 func (a *Commands) NodeLifecycleCommands() []kit.Command {
 	return []kit.Command{{
-		Path: "node maintenance", Alias: "drain", Args: "NODE", Usage: "drain a node and stop scheduling instances on it",
+		Path:  "node maintenance",
+		Alias: "drain",
+		Args:  "NODE",
+		Usage: "drain a node and stop scheduling instances on it",
 		Help: "Lists the instances that will move or stop. On a terminal, offers to move their volumes, prompts for " +
 			"confirmation if any will stop, and waits until the node is drained.",
 		Examples: []string{"piccolo node maintenance board-2", "piccolo node maintenance board-2 --dry-run",
 			"piccolo node maintenance board-2 --yes --wait"},
 		Flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "dry-run", Usage: "only list what would move and stop"},
-			&ucli.BoolFlag{Name: "move-volumes", Usage: "first move the volumes of services that would stop to other nodes"},
+			&ucli.BoolFlag{
+				Name:  "move-volumes",
+				Usage: "first move the volumes of services that would stop to other nodes",
+			},
 			&ucli.BoolFlag{Name: "wait", Usage: "wait until the node is drained", DefaultText: "on a terminal"},
 			kit.YesFlag(),
 		},
 		Run: a.maintain,
 	}, {
-		Path: "node resume", Args: "NODE", Usage: "end a node's maintenance",
+		Path:     "node resume",
+		Args:     "NODE",
+		Usage:    "end a node's maintenance",
 		Examples: []string{"piccolo node resume board-2"},
 		Run:      a.setStatus(topology.StatusReady, "resumed"),
 	}, {
-		Path: "node approve", Args: "NODE", Usage: "approve a pending node",
+		Path:     "node approve",
+		Args:     "NODE",
+		Usage:    "approve a pending node",
 		Examples: []string{"piccolo node approve board-2"},
 		Run:      a.setStatus(topology.StatusInitializing, "approved"),
 	}, {
-		Path: "node promote", Args: "NODE", Usage: "promote a sub to master",
-		Help:     "The node restarts as a master. With two masters, the second is a standby; with three, all are voters.",
+		Path:  "node promote",
+		Args:  "NODE",
+		Usage: "promote a sub to master",
+		Help: "The node restarts as a master. With two masters, the second is a standby; " +
+			"with three, all are voters.",
 		Examples: []string{"piccolo node promote board-2"},
 		Run:      a.setRole(topology.RoleMaster),
 	}, {
-		Path: "node demote", Args: "NODE", Usage: "demote a master to sub",
-		Help:     "The node restarts as a sub and deletes its master data. The command fails if the cluster would lose its quorum or its data.",
+		Path:  "node demote",
+		Args:  "NODE",
+		Usage: "demote a master to sub",
+		Help: "The node restarts as a sub and deletes its master data. " +
+			"The command fails if the cluster would lose its quorum or its data.",
 		Examples: []string{"piccolo node demote board-2"},
 		Run:      a.setRole(topology.RoleSub),
 	}, {
-		Path: "node add", Synopsis: boardcmd.BoardsUsage, Usage: "set up new boards over SSH and add them to the cluster",
-		Help: "Works like `piccolo install`, for the cluster that you are logged in to. Without SSH, run `piccolo token create` " +
-			"to get a join command for the board.",
-		Examples: []string{"piccolo node add pi@10.0.0.14", "piccolo node add --role master --label room=attic attic=pi@10.0.0.15"},
-		Flags:    append(boardcmd.ProvisionFlags(), &ucli.StringFlag{Name: "role", Usage: "`ROLE` of the boards: sub or master", DefaultText: "sub"}),
-		Local:    a.board.AddNodes,
+		Path:     "node add",
+		Synopsis: boardcmd.BoardsUsage,
+		Usage:    "set up new boards over SSH and add them to the cluster",
+		Help: "Works like `piccolo install`, for the cluster that you are logged in to. " +
+			"Without SSH, run `piccolo token create` to get a join command for the board.",
+		Examples: []string{
+			"piccolo node add pi@10.0.0.14",
+			"piccolo node add --role master --label room=attic attic=pi@10.0.0.15",
+		},
+		Flags: append(boardcmd.ProvisionFlags(), &ucli.StringFlag{
+			Name:        "role",
+			Usage:       "`ROLE` of the boards: sub or master",
+			DefaultText: "sub",
+		}),
+		Local: a.board.AddNodes,
 	}, {
-		Path: "node rm", Args: "NODE", Usage: "remove a node from the cluster, or reject a pending one",
-		Help: "Revokes the node's certificate. Its containers, except exclusive ones, keep running until you run `piccolo leave` " +
-			"on it. Services with volumes on the node wait until it returns.",
+		Path:  "node rm",
+		Args:  "NODE",
+		Usage: "remove a node from the cluster, or reject a pending one",
+		Help: "Revokes the node's certificate. " +
+			"Its containers, except exclusive ones, keep running until you run `piccolo leave` on it. " +
+			"Services with volumes on the node wait until it returns.",
 		Examples: []string{"piccolo node rm board-2", "piccolo node rm board-2 --yes"},
 		Flags:    []ucli.Flag{kit.YesFlag()},
 		Run:      a.removeNode,
@@ -161,7 +213,8 @@ func (a *Commands) setNode(c *ucli.Context, conn *client.HTTP, args []string) er
 	case ports != "":
 		patch.Ports = new(topology.PortList(ports))
 	case c.IsSet("ports") || !c.IsSet("site"): // an unset shell variable must not open all ports
-		return api.Invalidf("%s: nothing to set", c.Command.HelpName).WithHint("use --site SITE, or --ports with a list, none or all")
+		return api.Invalidf("%s: nothing to set", c.Command.HelpName).
+			WithHint("use --site SITE, or --ports with a list, none or all")
 	}
 	n, err := conn.PatchNode(c.Context, args[0], patch)
 	var done []string
@@ -188,7 +241,8 @@ func (a *Commands) labelNode(c *ucli.Context, conn *client.HTTP, args []string) 
 			fmt.Fprintf(w, "Node %s has no labels.\n", display.Sanitize(n.Name))
 			return
 		}
-		fmt.Fprintf(w, "Node %s has the labels %s\n", display.Sanitize(n.Name), display.Sanitize(display.LabelText(n.Labels)))
+		fmt.Fprintf(w, "Node %s has the labels %s\n",
+			display.Sanitize(n.Name), display.Sanitize(display.LabelText(n.Labels)))
 	})
 }
 
@@ -265,7 +319,11 @@ func (a *Commands) leader(c *ucli.Context, conn *client.HTTP, nodes []topology.N
 }
 
 func (a *Commands) NodeTable(nodes []topology.Node, leader string) *kit.Grid {
-	g := &kit.Grid{Session: a.Session, Head: []string{"NAME", "ROLE", "STATUS", "REASONS", "IP", "VERSION", "HEARTBEAT", "AGE"}, Tint: map[int]func(string) display.Color{2: display.StatusColor}}
+	g := &kit.Grid{
+		Session: a.Session,
+		Head:    []string{"NAME", "ROLE", "STATUS", "REASONS", "IP", "VERSION", "HEARTBEAT", "AGE"},
+		Tint:    map[int]func(string) display.Color{2: display.StatusColor},
+	}
 	if a.Wide() {
 		g.Head = append(g.Head, "ID", "CPU", "MEMORY", "DISK", "LOAD", "TEMP", "PLATFORM", "LABELS")
 	}
@@ -278,7 +336,16 @@ func (a *Commands) NodeTable(nodes []topology.Node, leader string) *kit.Grid {
 		if n.LastHeartbeat != nil {
 			heartbeat = display.Ago(*n.LastHeartbeat, a.Now())
 		}
-		cells := []string{n.Name, roleCell(n, leader), StatusCell(n), n.Reasons.String(), n.IP, n.Version, heartbeat, display.Age(n.CreatedAt, a.Now())}
+		cells := []string{
+			n.Name,
+			roleCell(n, leader),
+			StatusCell(n),
+			n.Reasons.String(),
+			n.IP,
+			n.Version,
+			heartbeat,
+			display.Age(n.CreatedAt, a.Now()),
+		}
 		if offline {
 			cells = slices.Insert(cells, 3, reachedCell(n), planCell(n))
 		}
@@ -364,7 +431,8 @@ func (a *Commands) NodePage(w io.Writer, n topology.Node) {
 	if n.RoleReason != "" {
 		line("Reason", "%s", n.RoleReason)
 	}
-	fmt.Fprintf(w, "%-12s %s for %s\n", "Status", a.Paint(display.StatusColor(string(n.Status)), n.Status.Word()), display.Age(n.StatusSince, a.Now()))
+	fmt.Fprintf(w, "%-12s %s for %s\n",
+		"Status", a.Paint(display.StatusColor(string(n.Status)), n.Status.Word()), display.Age(n.StatusSince, a.Now()))
 	if len(n.Reasons) > 0 {
 		line("Reasons", "%s", n.Reasons)
 	}
@@ -396,7 +464,8 @@ func (a *Commands) NodePage(w io.Writer, n topology.Node) {
 		line("Plan", "revision %d of %d applied", n.AppliedRevision, n.PlanRevision)
 	}
 	if n.Contested {
-		line("", "the masters have lost this plan; the node keeps it until you resolve the conflict: piccolo node plan %s", n.Name)
+		line("", "the masters have lost this plan; "+
+			"the node keeps it until you resolve the conflict: piccolo node plan %s", n.Name)
 	}
 	if n.ApplyError != "" {
 		line("Plan error", "%s", n.ApplyError)
@@ -450,7 +519,8 @@ func (a *Commands) setRole(role topology.Role) kit.ServerFunc {
 		n, err := conn.PatchNode(c.Context, before.Value.ID, api.NodePatch{Role: &role})
 		if err == nil && role == topology.RoleMaster {
 			if nodes, err := conn.Nodes(c.Context); err == nil && topology.MastersApart(nodes.Value) != "" {
-				a.Notef("Warning: %s (run `piccolo node demote %s` to undo).", display.Sanitize(topology.MastersApart(nodes.Value)), display.Sanitize(n.Name))
+				a.Notef("Warning: %s (run `piccolo node demote %s` to undo).",
+					display.Sanitize(topology.MastersApart(nodes.Value)), display.Sanitize(n.Name))
 			}
 		}
 		return a.nodeDone(n, err, did)
@@ -501,18 +571,23 @@ func (a *Commands) planPages(w io.Writer, plans []workload.NodePlan) {
 	for _, p := range plans {
 		switch {
 		case p.Contested:
-			fmt.Fprintf(w, "Node %s is keeping plan revision %d, which the masters have lost. The masters' plan, revision %d, would make these changes:\n", display.Sanitize(p.Name), p.Applied, p.Revision)
+			fmt.Fprintf(w, "Node %s is keeping plan revision %d, which the masters have lost. "+
+				"The masters' plan, revision %d, would make these changes:\n",
+				display.Sanitize(p.Name), p.Applied, p.Revision)
 		case p.Applied == p.Revision:
-			fmt.Fprintf(w, "Node %s has applied the masters' plan, revision %d.\n", display.Sanitize(p.Name), p.Revision)
+			fmt.Fprintf(w, "Node %s has applied the masters' plan, revision %d.\n",
+				display.Sanitize(p.Name), p.Revision)
 			continue
 		default:
-			fmt.Fprintf(w, "Node %s has not applied the masters' plan yet: revision %d instead of %d.\n", display.Sanitize(p.Name), p.Applied, p.Revision)
+			fmt.Fprintf(w, "Node %s has not applied the masters' plan yet: revision %d instead of %d.\n",
+				display.Sanitize(p.Name), p.Applied, p.Revision)
 		}
 		planLines(w, "start", p.Start)
 		planLines(w, "stop", p.Stop)
 		fmt.Fprintf(w, "  %d unchanged\n", p.Same)
 		if p.Contested {
-			fmt.Fprintf(w, "Run `piccolo node plan %s --accept` to apply the masters' plan.\n", display.Sanitize(p.Name))
+			fmt.Fprintf(w, "Run `piccolo node plan %s --accept` to apply the masters' plan.\n",
+				display.Sanitize(p.Name))
 		}
 	}
 }
@@ -520,7 +595,8 @@ func (a *Commands) planPages(w io.Writer, plans []workload.NodePlan) {
 func planLines(w io.Writer, verb string, list []workload.PlanChange) {
 	for _, x := range list {
 		image := display.Sanitize(workload.ImageName(x.Image))
-		fmt.Fprintf(w, "  %-5s  %s (%s/%s, %s)\n", verb, display.Sanitize(x.Instance), display.Sanitize(x.App), display.Sanitize(x.Service), image)
+		fmt.Fprintf(w, "  %-5s  %s (%s/%s, %s)\n",
+			verb, display.Sanitize(x.Instance), display.Sanitize(x.App), display.Sanitize(x.Service), image)
 	}
 }
 
@@ -528,7 +604,8 @@ func planLines(w io.Writer, verb string, list []workload.PlanChange) {
 func (a *Commands) acceptPlans(c *ucli.Context, conn *client.HTTP, plans []workload.NodePlan) error {
 	for _, p := range plans {
 		if !p.Contested {
-			return api.Conflictf("node %s has no conflicting plan (applied revision %d, masters' revision %d)", p.Name, p.Applied, p.Revision)
+			return api.Conflictf("node %s has no conflicting plan (applied revision %d, masters' revision %d)",
+				p.Name, p.Applied, p.Revision)
 		}
 	}
 	if len(plans) > 0 {

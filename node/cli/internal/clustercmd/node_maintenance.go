@@ -74,7 +74,12 @@ func (a *Commands) maintain(c *ucli.Context, conn *client.HTTP, arg []string) er
 }
 
 // offerMoves offers to move the volumes of the instances that would stop, and returns the steps that remain.
-func (a *Commands) offerMoves(c *ucli.Context, conn *client.HTTP, n topology.Node, steps []placement.DrainStep) ([]placement.DrainStep, error) {
+func (a *Commands) offerMoves(
+	c *ucli.Context,
+	conn *client.HTTP,
+	n topology.Node,
+	steps []placement.DrainStep,
+) ([]placement.DrainStep, error) {
 	if servicesThat(steps, placement.DrainStops) == "" {
 		return steps, nil
 	}
@@ -140,7 +145,12 @@ func servicesThat(steps []placement.DrainStep, action placement.DrainAction) str
 }
 
 // followDrain prints the master's status of a drain after each change, until the drain is done or stuck.
-func (a *Commands) followDrain(ctx context.Context, conn *client.HTTP, n topology.Node, steps []placement.DrainStep) error {
+func (a *Commands) followDrain(
+	ctx context.Context,
+	conn *client.HTTP,
+	n topology.Node,
+	steps []placement.DrainStep,
+) error {
 	name := display.Sanitize(n.Name)
 	again := "run `piccolo node maintenance " + name + " --wait` to keep watching"
 	watching, cancel := context.WithCancelCause(ctx)
@@ -163,7 +173,9 @@ func (a *Commands) followDrain(ctx context.Context, conn *client.HTTP, n topolog
 		case <-changed:
 		case <-watching.Done():
 		}
-		st, err := kit.RetryUnavailable(watching, func() (placement.DrainStatus, error) { return drainStatus(watching, conn, q) })
+		st, err := kit.RetryUnavailable(watching, func() (placement.DrainStatus, error) {
+			return drainStatus(watching, conn, q)
+		})
 		if err != nil {
 			cancel(err)
 			break
@@ -180,7 +192,8 @@ func (a *Commands) followDrain(ctx context.Context, conn *client.HTTP, n topolog
 		}
 		switch st.State {
 		case placement.DrainStuck:
-			return api.Unavailablef("%s is not drained: %s", name, display.Sanitize(st.Reason)).WithHint("%s", display.Sanitize(st.Hint))
+			return api.Unavailablef("%s is not drained: %s", name, display.Sanitize(st.Reason)).
+				WithHint("%s", display.Sanitize(st.Hint))
 		case placement.DrainDone:
 			a.Notef("Node %s is drained. Run `piccolo node resume %s` to return it to service.", name, name)
 			return nil

@@ -18,7 +18,8 @@ import (
 
 func (a *Commands) StatusCommand() kit.Command {
 	return kit.Command{
-		Path: "status", Usage: "show the status of the cluster and this node",
+		Path:     "status",
+		Usage:    "show the status of the cluster and this node",
 		Help:     "Works on every node, even without a master. Cached information is marked as such.",
 		Examples: []string{"piccolo status", "piccolo status -o json"},
 		Flags:    []ucli.Flag{kit.StaleFlag()},
@@ -37,7 +38,8 @@ func (a *Commands) StatusPage(w io.Writer, st api.Status) {
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(w, "%-14s %s\n", name, fmt.Sprintf(format, args...))
 	}
-	line("Cluster", "%s (%s)", a.Paint(display.Bold, display.Sanitize(st.Cluster.Name)), display.OrDash(string(st.Cluster.Type)))
+	line("Cluster", "%s (%s)",
+		a.Paint(display.Bold, display.Sanitize(st.Cluster.Name)), display.OrDash(string(st.Cluster.Type)))
 	nodes := a.nodeCounts(st.Nodes)
 	if st.Degraded > 0 {
 		nodes += a.Paint(display.Yellow, fmt.Sprintf(" (%d degraded: piccolo node ls)", st.Degraded))
@@ -47,13 +49,15 @@ func (a *Commands) StatusPage(w io.Writer, st api.Status) {
 	if st.Forecast != "" {
 		line("Forecast", "%s (piccolo forecast)", display.Sanitize(st.Forecast))
 	} else if len(st.Unprotected) > 0 {
-		line("Data", "no copy and no backup: %s (piccolo volume ls)", display.Sanitize(strings.Join(st.Unprotected, ", ")))
+		line("Data", "no copy and no backup: %s (piccolo volume ls)",
+			display.Sanitize(strings.Join(st.Unprotected, ", ")))
 	}
 	if len(st.Unsaved) > 0 {
 		line("Data", "in no backup: %s", display.Sanitize(strings.Join(st.Unsaved, ", ")))
 	}
 	if len(st.OldCopies) > 0 {
-		line("Old copies", "left by services that moved or were removed: %s (piccolo volume restore, or volume rm --old)", display.Sanitize(strings.Join(st.OldCopies, ", ")))
+		line("Old copies", "left by services that moved or were removed: %s (piccolo volume restore, "+
+			"or volume rm --old)", display.Sanitize(strings.Join(st.OldCopies, ", ")))
 	}
 	a.selfLines(line, st.Self, now)
 	overview := st.Summary()
@@ -118,7 +122,8 @@ func (a *Commands) selfLines(line func(name, format string, args ...any), self a
 		line("  plan", "revision %d", self.PlanRevision)
 	}
 	if len(self.StoppedLocally) > 0 {
-		line("  stopped", "%s", a.Paint(display.Yellow, "locally: "+display.Sanitize(strings.Join(self.StoppedLocally, ", "))))
+		line("  stopped", "%s",
+			a.Paint(display.Yellow, "locally: "+display.Sanitize(strings.Join(self.StoppedLocally, ", "))))
 	}
 	if self.PlanTrouble != "" {
 		line("  plan", "%s", a.Paint(display.Red, display.Sanitize(self.PlanTrouble)))
@@ -190,5 +195,9 @@ func (a *Commands) nodeCounts(counts map[topology.NodeStatus]int) string {
 }
 
 func modeColor(mode string) display.Color {
-	return cmp.Or(map[string]display.Color{kit.ModeOnline: display.Green, kit.ModeOffline: display.Red, kit.ModeRemoved: display.Red}[mode], display.Yellow)
+	return cmp.Or(map[string]display.Color{
+		kit.ModeOnline:  display.Green,
+		kit.ModeOffline: display.Red,
+		kit.ModeRemoved: display.Red,
+	}[mode], display.Yellow)
 }

@@ -20,33 +20,52 @@ import (
 
 func (a *Commands) TokenCommands() []kit.Command {
 	return []kit.Command{{
-		Path: "token", Usage: "manage join tokens and admin tokens",
-		Examples: []string{"piccolo token create", "piccolo token create --admin", "piccolo token ls", "piccolo token rm ID"},
+		Path:  "token",
+		Usage: "manage join tokens and admin tokens",
+		Examples: []string{
+			"piccolo token create",
+			"piccolo token create --admin",
+			"piccolo token ls",
+			"piccolo token rm ID",
+		},
 	}, {
-		Path: "token create", Usage: "create a join token and print the join command",
-		Help: "The token is shown only once and is not stored. With --admin, creates a token for `piccolo login`; this requires " +
-			"root on a master.",
+		Path:  "token create",
+		Usage: "create a join token and print the join command",
+		Help: "The token is shown only once and is not stored. With --admin, creates a token for `piccolo login`; " +
+			"this requires root on a master.",
 		Examples: []string{"piccolo token create", "piccolo token create --ttl 1h --description 'boards of the barn'",
 			"piccolo token create --admin --user anna > anna.token"},
 		Flags: []ucli.Flag{
 			&ucli.StringFlag{Name: "role", Usage: "`ROLE` of the joining nodes: sub or master", DefaultText: "sub"},
-			&ucli.GenericFlag{Name: "ttl", Value: new(kit.Days), Usage: "`DURATION` until the token expires, such as 90m", DefaultText: "24h, or never with --admin"},
+			&ucli.GenericFlag{
+				Name:        "ttl",
+				Value:       new(kit.Days),
+				Usage:       "`DURATION` until the token expires, such as 90m",
+				DefaultText: "24h, or never with --admin",
+			},
 			&ucli.StringFlag{Name: "description", Usage: "`TEXT` shown in the list"},
 			&ucli.BoolFlag{Name: "once", Usage: "admit only one board"},
-			&ucli.BoolFlag{Name: "expected", Usage: "admit only the boards listed with \"piccolo node expect\", once each"},
+			&ucli.BoolFlag{
+				Name:  "expected",
+				Usage: "admit only the boards listed with \"piccolo node expect\", once each",
+			},
 			adminFlag(),
 			&ucli.StringFlag{Name: "user", Usage: "`NAME` of the administrator, with --admin", DefaultText: "admin"},
 		},
 		Run: a.createToken,
 	}, {
-		Path: "token ls", Usage: "list the join tokens",
+		Path:     "token ls",
+		Usage:    "list the join tokens",
 		Examples: []string{"piccolo token ls", "piccolo token ls --admin"},
 		Flags:    []ucli.Flag{adminFlag()},
 		Run:      a.listTokens,
 	}, {
-		Path: "token rm", Args: "ID", Usage: "revoke a token",
-		Help: "Nodes that joined with the token stay in the cluster. With --admin, lists the keys, users and join tokens " +
-			"that the token has created, and the commands that revoke them.",
+		Path:  "token rm",
+		Args:  "ID",
+		Usage: "revoke a token",
+		Help: "Nodes that joined with the token stay in the cluster. " +
+			"With --admin, lists the keys, users and join tokens that the token has created, " +
+			"and the commands that revoke them.",
 		Examples: []string{"piccolo token rm abcdefghij", "piccolo token rm --admin klmnopqrst"},
 		Flags:    []ucli.Flag{adminFlag()},
 		Run:      a.removeToken,
@@ -79,13 +98,18 @@ func (a *Commands) createToken(c *ucli.Context, conn *client.HTTP, _ []string) e
 		return api.Invalidf("flag --role: invalid role %q: must be sub or master", topology.Shorten(string(role)))
 	}
 	t, err := conn.CreateToken(c.Context, api.TokenRequest{
-		Role: role, TTL: topology.Duration(ttl), Description: c.String("description"), Once: c.Bool("once"), ExpectedOnly: c.Bool("expected"),
+		Role:         role,
+		TTL:          topology.Duration(ttl),
+		Description:  c.String("description"),
+		Once:         c.Bool("once"),
+		ExpectedOnly: c.Bool("expected"),
 	})
 	if err != nil {
 		return err
 	}
 	return a.Print(t, func(w io.Writer) {
-		a.Notef("Join token %s for role %s, %s. Run this on the new board as root:", t.ID, t.Role, op.Expiry(t.ExpiresAt))
+		a.Notef("Join token %s for role %s, %s. Run this on the new board as root:",
+			t.ID, t.Role, op.Expiry(t.ExpiresAt))
 		fmt.Fprintln(w, display.Sanitize(t.JoinCommand))
 	})
 }
@@ -136,13 +160,17 @@ func usesCell(t auth.JoinRecord) string {
 
 // adminFlag makes a token command operate on admin tokens instead of join tokens.
 func adminFlag() ucli.Flag {
-	return &ucli.BoolFlag{Name: "admin", Usage: "operate on admin tokens (for \"piccolo login\") instead of join tokens"}
+	return &ucli.BoolFlag{
+		Name:  "admin",
+		Usage: "operate on admin tokens (for \"piccolo login\") instead of join tokens",
+	}
 }
 
 func (a *Commands) createAdminToken(c *ucli.Context, conn *client.HTTP) error {
 	for _, flag := range []string{"role", "once", "expected"} {
 		if c.IsSet(flag) {
-			return api.Invalidf("flags --admin and --%s cannot be combined: an admin token cannot be used to join", flag)
+			return api.Invalidf("flags --admin and --%s cannot be combined: an admin token cannot be used to join",
+				flag)
 		}
 	}
 	t, err := conn.CreateAdminToken(c.Context, api.AdminTokenRequest{

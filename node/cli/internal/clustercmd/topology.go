@@ -27,20 +27,30 @@ import (
 
 func (a *Commands) TopologyCommands() []kit.Command {
 	return []kit.Command{{
-		Path: "topology", Usage: "show and change the cluster configuration",
+		Path:     "topology",
+		Usage:    "show and change the cluster configuration",
 		Examples: []string{"piccolo topology show -o yaml > cluster.yaml", "piccolo topology apply -f cluster.yaml"},
 	}, {
-		Path: "topology show", Usage: "show the configuration, sites, nodes and the queried node's links",
-		Help: "Use -o dot to write a Graphviz graph.",
+		Path:  "topology show",
+		Usage: "show the configuration, sites, nodes and the queried node's links",
+		Help:  "Use -o dot to write a Graphviz graph.",
 		Examples: []string{"piccolo topology show", "piccolo topology show -o yaml",
 			"piccolo topology show -o dot | dot -Tsvg > cluster.svg"},
-		Flags: []ucli.Flag{kit.StaleFlag(), &ucli.BoolFlag{Name: "all", Usage: "with -o json or yaml, include sites, links and child clusters (not accepted by apply)"}},
-		Run:   a.showTopology,
+		Flags: []ucli.Flag{
+			kit.StaleFlag(),
+			&ucli.BoolFlag{
+				Name:  "all",
+				Usage: "with -o json or yaml, include sites, links and child clusters (not accepted by apply)",
+			},
+		},
+		Run: a.showTopology,
 	}, {
-		Path: "topology apply", Args: "[FILE]", Usage: "set the cluster's name and configuration from a file",
-		Help: "The file is YAML or JSON, as printed by `topology show -o yaml`. If it contains a revision, the command fails when " +
-			"the cluster has changed since then. The node lists in the file are ignored; use `piccolo join` and `piccolo leave` " +
-			"to add and remove nodes.",
+		Path:  "topology apply",
+		Args:  "[FILE]",
+		Usage: "set the cluster's name and configuration from a file",
+		Help: "The file is YAML or JSON, as printed by `topology show -o yaml`. " +
+			"If it contains a revision, the command fails when the cluster has changed since then. " +
+			"The node lists in the file are ignored; use `piccolo join` and `piccolo leave` to add and remove nodes.",
 		Examples: []string{"piccolo topology apply cluster.yaml --dry-run", "piccolo topology apply cluster.yaml",
 			"piccolo topology apply -f - < cluster.json"},
 		Flags: []ucli.Flag{
@@ -107,7 +117,8 @@ func topologyPage(w io.Writer, t topology.ClusterTopology) {
 	line("Log level", t.Config.LogLevel)
 	line("Approval", string(t.Config.Approval))
 	if t.Config.Masters > 0 {
-		line("Self-repair", fmt.Sprintf("keeps %d masters, replaces a lost master after %s", t.Config.Masters, t.Config.ReplacesAfter()))
+		line("Self-repair", fmt.Sprintf("keeps %d masters, replaces a lost master after %s",
+			t.Config.Masters, t.Config.ReplacesAfter()))
 	}
 	if t.Config.Rebalance != "" {
 		line("Rebalance", t.Config.Rebalance)
@@ -138,7 +149,8 @@ func topologyPage(w io.Writer, t topology.ClusterTopology) {
 func (a *Commands) applyTopology(c *ucli.Context) error {
 	file := cmp.Or(c.String("file"), c.Args().First())
 	if c.Args().First() != "" && c.IsSet("file") {
-		return api.Invalidf("%s: argument %s and --file cannot be combined", c.Command.HelpName, topology.Shorten(c.Args().First()))
+		return api.Invalidf("%s: argument %s and --file cannot be combined",
+			c.Command.HelpName, topology.Shorten(c.Args().First()))
 	}
 	if file == "" {
 		return api.Invalidf("%s: --file is missing", c.Command.HelpName).WithHint("see: %s --help", c.Command.HelpName)
@@ -181,7 +193,9 @@ func (a *Commands) compareTopology(ctx context.Context, conn *client.HTTP, t top
 	case t.ID != "" && t.ID != now.ID:
 		return api.Invalidf("ID %q does not match this cluster's ID %s", topology.Shorten(t.ID), now.ID)
 	case t.Revision != 0 && t.Revision != now.Revision:
-		return api.Conflictf("the cluster has changed since revision %d: the current revision is %d", t.Revision, now.Revision).WithHint("run `piccolo topology show -o yaml` to get the current configuration")
+		return api.Conflictf("the cluster has changed since revision %d: the current revision is %d",
+			t.Revision, now.Revision).
+			WithHint("run `piccolo topology show -o yaml` to get the current configuration")
 	}
 	t.ID, t.MasterNodes, t.SubNodes, t.Revision = now.ID, now.MasterNodes, now.SubNodes, now.Revision
 	return a.Print(t, func(w io.Writer) {
@@ -234,7 +248,8 @@ func ParseTopology(file string, text []byte) (t topology.ClusterTopology, err er
 	if err := cmp.Or(t.Validate(), err); err != nil {
 		invalid := api.Invalidf("invalid topology %s: %w", file, err)
 		if t.Name == "" || t.Type == "" {
-			return t, invalid.WithHint("the file replaces all settings: edit the output of `piccolo topology show -o yaml`")
+			return t, invalid.WithHint("the file replaces all settings: " +
+				"edit the output of `piccolo topology show -o yaml`")
 		}
 		return t, invalid
 	}

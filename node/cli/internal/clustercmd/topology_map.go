@@ -70,7 +70,11 @@ func (m siteMap) link(n topology.Node) string {
 
 // draw writes the map as a tree.
 func (m siteMap) draw(a *Commands, w io.Writer) {
-	g := &kit.Grid{Session: a.Session, Head: []string{"SITE", "ROLE", "STATUS", "LINK"}, Tint: map[int]func(string) display.Color{2: display.StatusColor}}
+	g := &kit.Grid{
+		Session: a.Session,
+		Head:    []string{"SITE", "ROLE", "STATUS", "LINK"},
+		Tint:    map[int]func(string) display.Color{2: display.StatusColor},
+	}
 	for _, site := range topology.Sites(m.nodes) {
 		g.Add(site)
 		nodes := m.at(site)
@@ -101,7 +105,8 @@ func (m siteMap) dot(w io.Writer) {
 			if n.Role == topology.RoleMaster {
 				shape = "box"
 			}
-			fmt.Fprintf(w, "    %s [shape=%s, tooltip=%s]\n", quoted(n.Name), shape, quoted(roleCell(n, m.leader)+", "+StatusCell(n)))
+			fmt.Fprintf(w, "    %s [shape=%s, tooltip=%s]\n",
+				quoted(n.Name), shape, quoted(roleCell(n, m.leader)+", "+StatusCell(n)))
 		}
 		fmt.Fprintln(w, "  }")
 	}
@@ -119,7 +124,8 @@ func (m siteMap) dot(w io.Writer) {
 		if c.Connected {
 			style = "solid"
 		}
-		fmt.Fprintf(w, "  %s [shape=folder]\n  %s -- %s [style=%s]\n", quoted("cluster "+c.Name), quoted(parent), quoted("cluster "+c.Name), style)
+		fmt.Fprintf(w, "  %s [shape=folder]\n  %s -- %s [style=%s]\n",
+			quoted("cluster "+c.Name), quoted(parent), quoted("cluster "+c.Name), style)
 	}
 	fmt.Fprintln(w, "}")
 }

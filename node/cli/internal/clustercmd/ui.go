@@ -23,9 +23,11 @@ import (
 
 func (a *Commands) UiCommand() kit.Command {
 	return kit.Command{
-		Path: "ui", Usage: "open the web console in this machine's browser",
-		Help: "Serves the console of the cluster that you are logged in to on a local port, with your permissions,\nuntil Ctrl-C. " +
-			"The browser needs no certificate or sign-in. If a master fails, the console switches to another.",
+		Path:  "ui",
+		Usage: "open the web console in this machine's browser",
+		Help: "Serves the console of the cluster that you are logged in to on a local port, " +
+			"with your permissions,\nuntil Ctrl-C. The browser needs no certificate or sign-in. " +
+			"If a master fails, the console switches to another.",
 		Examples: []string{"piccolo ui", "piccolo ui --port 8443 --no-browser"},
 		Flags: []ucli.Flag{
 			&ucli.UintFlag{Name: "port", Usage: "`PORT` to listen on at 127.0.0.1", DefaultText: "any free port"},
@@ -34,13 +36,15 @@ func (a *Commands) UiCommand() kit.Command {
 		Run: func(c *ucli.Context, conn *client.HTTP, _ []string) error {
 			switch {
 			case a.Settings["cluster"] != "":
-				return api.Invalidf("--cluster cannot be used with piccolo ui").WithHint("run `piccolo login` with a master of that cluster")
+				return api.Invalidf("--cluster cannot be used with piccolo ui").
+					WithHint("run `piccolo login` with a master of that cluster")
 			case c.Uint("port") > 65535:
 				return api.Invalidf("flag --port: invalid port %d: the maximum is 65535", c.Uint("port"))
 			}
 			var session api.ConsoleSession
 			if _, err := conn.Do(c.Context, http.MethodGet, console.SessionPath, nil, &session); kit.NotFound(err) {
-				return api.NotFoundf("the piccolo version on this cluster has no web console").WithHint("run `piccolo upgrade` to install a newer version")
+				return api.NotFoundf("the piccolo version on this cluster has no web console").
+					WithHint("run `piccolo upgrade` to install a newer version")
 			} else if err != nil {
 				return err
 			}
@@ -58,7 +62,9 @@ func (a *Commands) serveConsole(c *ucli.Context, conn *client.HTTP, session api.
 	defer l.Close()
 	loopback := console.NewLoopback(l.Addr().(*net.TCPAddr).AddrPort(), conn.Relay())
 	err = a.Print(map[string]string{"url": loopback.URL()}, func(w io.Writer) {
-		fmt.Fprintf(w, "Console for cluster %s, signed in as %s:\n\n  %s\n\nAnyone with this URL has your permissions. Press Ctrl-C to stop.\n", display.Sanitize(session.Cluster), display.Sanitize(session.User), loopback.URL())
+		fmt.Fprintf(w, "Console for cluster %s, signed in as %s:\n\n  %s\n\n"+
+			"Anyone with this URL has your permissions. Press Ctrl-C to stop.\n",
+			display.Sanitize(session.Cluster), display.Sanitize(session.User), loopback.URL())
 	})
 	if err != nil {
 		return err
@@ -70,7 +76,11 @@ func (a *Commands) serveConsole(c *ucli.Context, conn *client.HTTP, session api.
 			a.Notef("Cannot open a browser (%s). Open the URL manually.", display.Sanitize(err.Error()))
 		}
 	}
-	server := &http.Server{Handler: loopback, ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return c.Context }}
+	server := &http.Server{
+		Handler:           loopback,
+		ReadHeaderTimeout: 10 * time.Second,
+		BaseContext:       func(net.Listener) context.Context { return c.Context },
+	}
 	defer context.AfterFunc(c.Context, func() { _ = server.Close() })()
 	if err := server.Serve(l); c.Context.Err() == nil {
 		return fmt.Errorf("cannot serve the console: %w", err)

@@ -15,18 +15,26 @@ import (
 // UnblockCommand is not part of the volume feature, because it must work without a daemon.
 func (a *Commands) UnblockCommand() kit.Command {
 	return kit.Command{
-		Path: "volume unblock", Args: "APP", Usage: "let an app's volumes on this node continue without their copies and the masters",
-		Help: "Commits wait while a volume's writer reaches neither its copy nor a master. Run this command as root on that node to " +
-			"continue without protection until they return. If the masters move the volume to another node meanwhile, the " +
-			"writes on this node are kept only as a snapshot named stale-DATE.",
+		Path:  "volume unblock",
+		Args:  "APP",
+		Usage: "let an app's volumes on this node continue without their copies and the masters",
+		Help: "Commits wait while a volume's writer reaches neither its copy nor a master. " +
+			"Run this command as root on that node to continue without protection until they return. " +
+			"If the masters move the volume to another node meanwhile, " +
+			"the writes on this node are kept only as a snapshot named stale-DATE.",
 		Examples: []string{"piccolo volume unblock shop"},
 		Flags:    []ucli.Flag{kit.YesFlag()},
 		Local: func(c *ucli.Context) error {
 			name := c.Args().First()
 			if !a.IsRoot() {
-				return &api.Error{Kind: api.KindDenied, Message: "unblocking a volume requires root", Hint: "run it with sudo"}
+				return &api.Error{
+					Kind:    api.KindDenied,
+					Message: "unblocking a volume requires root",
+					Hint:    "run it with sudo",
+				}
 			}
-			question := fmt.Sprintf("Another node may already be running %s, and the two sets of data are never merged. Continue here?", display.Sanitize(name))
+			question := fmt.Sprintf("Another node may already be running %s, "+
+				"and the two sets of data are never merged. Continue here?", display.Sanitize(name))
 			if err := a.Confirm(c, question); err != nil {
 				return err
 			}
@@ -35,9 +43,11 @@ func (a *Commands) UnblockCommand() kit.Command {
 				return err
 			}
 			if count == 0 {
-				return api.Conflictf("app %q has no blocked volume on this node", name).WithHint("run this command on the volume's writer")
+				return api.Conflictf("app %q has no blocked volume on this node", name).
+					WithHint("run this command on the volume's writer")
 			}
-			return a.PrintLine(op.Outcome{Done: "unblocked"}, "The volumes of %s continue on this node, without their copies.\n", name)
+			return a.PrintLine(op.Outcome{Done: "unblocked"}, "The volumes of %s continue on this node, "+
+				"without their copies.\n", name)
 		},
 	}
 }

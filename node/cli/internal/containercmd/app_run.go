@@ -15,14 +15,22 @@ import (
 
 func (a *Commands) AppRunCommand() kit.Command {
 	return kit.Command{
-		Path: "app run", Synopsis: "SERVICE|APP/SERVICE[/SLOT] [-- COMMAND [ARGUMENT…]]", Project: true,
-		Usage: "run a command in a new container of a service",
-		Help: "The container has the service's image, variables, secrets and volumes, and is removed afterward. The service may " +
-			"be stopped. COMMAND defaults to the service's own.\nExits with the command's exit code. Requires the right to exec. " +
-			"The command gets input only with -i. For `piccolo run`, -i is the default for piped input, and -it on a terminal.",
-		Examples: []string{"piccolo app run shop/web -- ./manage.py migrate", "piccolo app run -it --entrypoint sh shop/db", "piccolo run --rm db psql -h db < dump.sql"},
+		Path:     "app run",
+		Synopsis: "SERVICE|APP/SERVICE[/SLOT] [-- COMMAND [ARGUMENT…]]",
+		Project:  true,
+		Usage:    "run a command in a new container of a service",
+		Help: "The container has the service's image, variables, secrets and volumes, and is removed afterward. " +
+			"The service may be stopped. COMMAND defaults to the service's own.\nExits with the command's exit code. " +
+			"Requires the right to exec. The command gets input only with -i. " +
+			"For `piccolo run`, -i is the default for piped input, and -it on a terminal.",
+		Examples: []string{
+			"piccolo app run shop/web -- ./manage.py migrate",
+			"piccolo app run -it --entrypoint sh shop/db",
+			"piccolo run --rm db psql -h db < dump.sql",
+		},
 		Flags: append(processFlags(),
-			&ucli.StringFlag{Name: "entrypoint", Usage: "run `PROGRAM` instead of the entrypoint, with COMMAND as its arguments"},
+			&ucli.StringFlag{Name: "entrypoint", Usage: "run `PROGRAM` instead of the entrypoint, " +
+				"with COMMAND as its arguments"},
 			&ucli.BoolFlag{Name: "no-deps", Usage: "has no effect: dependencies are never started"},
 			&ucli.BoolFlag{Name: ShortRunFlag, Hidden: true},
 			&ucli.BoolFlag{Name: "rm", Usage: "has no effect: the container is always removed"}),
@@ -32,7 +40,8 @@ func (a *Commands) AppRunCommand() kit.Command {
 				r.Command = append([]string{program}, r.Command...)
 			}
 			if !c.Args().Present() || r.NoEntrypoint && len(r.Command) == 0 {
-				return api.Invalidf("%s: SERVICE or COMMAND is missing", c.Command.HelpName).WithHint("see: %s --help", c.Command.HelpName)
+				return api.Invalidf("%s: SERVICE or COMMAND is missing", c.Command.HelpName).
+					WithHint("see: %s --help", c.Command.HelpName)
 			}
 			if c.Bool("tty") && !a.IsTerminal(a.Streams.In) {
 				return api.Invalidf("flag --tty: standard input is not a terminal").WithHint("omit -t")
@@ -49,7 +58,11 @@ func (a *Commands) AppRunCommand() kit.Command {
 }
 
 // instanceToCopy returns the first instance of a service that has a container, running or not.
-func (a *Commands) instanceToCopy(ctx context.Context, conn *client.HTTP, target string) (none workload.InstanceStatus, err error) {
+func (a *Commands) instanceToCopy(
+	ctx context.Context,
+	conn *client.HTTP,
+	target string,
+) (none workload.InstanceStatus, err error) {
 	app, service, ok := strings.Cut(target, "/")
 	if !ok {
 		if app, service, err = a.FindService(ctx, conn, target); err != nil {
@@ -67,5 +80,6 @@ func (a *Commands) instanceToCopy(ctx context.Context, conn *client.HTTP, target
 			return i, nil
 		}
 	}
-	return none, api.NotFoundf("no container of %q found on a reachable node", topology.Shorten(target)).WithHint("run `piccolo app show %s` for details", app)
+	return none, api.NotFoundf("no container of %q found on a reachable node", topology.Shorten(target)).
+		WithHint("run `piccolo app show %s` for details", app)
 }

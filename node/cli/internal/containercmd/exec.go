@@ -27,14 +27,22 @@ import (
 
 func (a *Commands) ExecCommand() kit.Command {
 	return kit.Command{
-		Path: "exec", Synopsis: "CONTAINER|SERVICE|APP/SERVICE[/SLOT] -- COMMAND [ARGUMENT…]", Project: true,
-		Usage: "run a command in a container on any node",
-		Help: "Exits with the command's exit code. APP is required only if several apps have a service with that name. SLOT " +
-			"defaults to the lowest running slot; for a global service, it is the node name.\nThe audit log records the user, " +
-			"program and container, but never the arguments.\nThe command gets input only with -i. After `piccolo -p NAME` or " +
-			"`piccolo -f FILE`, -i is the default for piped input, and -it on a terminal.",
-		Examples: []string{"piccolo exec -it shop/web -- sh", "piccolo exec shop/db/1 -- pg_dump shop > shop.sql",
-			"piccolo exec -i shop/db -- psql shop < shop.sql", "piccolo exec --node board-2 mosquitto -- cat /etc/hosts"},
+		Path:     "exec",
+		Synopsis: "CONTAINER|SERVICE|APP/SERVICE[/SLOT] -- COMMAND [ARGUMENT…]",
+		Project:  true,
+		Usage:    "run a command in a container on any node",
+		Help: "Exits with the command's exit code. " +
+			"APP is required only if several apps have a service with that name. " +
+			"SLOT defaults to the lowest running slot; for a global service, it is the node name.\n" +
+			"The audit log records the user, program and container, but never the arguments.\n" +
+			"The command gets input only with -i. " +
+			"After `piccolo -p NAME` or `piccolo -f FILE`, -i is the default for piped input, and -it on a terminal.",
+		Examples: []string{
+			"piccolo exec -it shop/web -- sh",
+			"piccolo exec shop/db/1 -- pg_dump shop > shop.sql",
+			"piccolo exec -i shop/db -- psql shop < shop.sql",
+			"piccolo exec --node board-2 mosquitto -- cat /etc/hosts",
+		},
 		Flags: append(processFlags(), &ucli.StringFlag{Name: "node", Usage: "`NODE` that runs the container"}),
 		Local: func(c *ucli.Context) error {
 			words := c.Args().Slice()
@@ -57,8 +65,16 @@ func processFlags() []ucli.Flag {
 	return []ucli.Flag{
 		&ucli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "pass standard input to the command"},
 		&ucli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a terminal for the command"},
-		&ucli.BoolFlag{Name: "no-TTY", Aliases: []string{"T", "no-tty"}, Usage: "do not allocate a terminal by default"},
-		&ucli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set the environment variable `NAME=VALUE`; may be repeated"},
+		&ucli.BoolFlag{
+			Name:    "no-TTY",
+			Aliases: []string{"T", "no-tty"},
+			Usage:   "do not allocate a terminal by default",
+		},
+		&ucli.StringSliceFlag{
+			Name:    "env",
+			Aliases: []string{"e"},
+			Usage:   "set the environment variable `NAME=VALUE`; may be repeated",
+		},
 		&ucli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `NAME[:GROUP]`"},
 		&ucli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run in `DIRECTORY`"},
 	}
@@ -97,7 +113,11 @@ func (a *Commands) runProcess(c *ucli.Context, conn *client.HTTP, in workload.Co
 }
 
 // rawTerminal puts the terminal in raw mode and forwards size changes to the command. restore undoes both.
-func (a *Commands) rawTerminal(ctx context.Context, r *workload.ExecRequest, t *client.Terminal) (restore func(), err error) {
+func (a *Commands) rawTerminal(
+	ctx context.Context,
+	r *workload.ExecRequest,
+	t *client.Terminal,
+) (restore func(), err error) {
 	in, ok := a.Streams.In.(*os.File)
 	if !ok {
 		return nil, api.Invalidf("flag --tty: standard input is not a terminal")
@@ -144,7 +164,11 @@ func (a *Commands) rawTerminal(ctx context.Context, r *workload.ExecRequest, t *
 }
 
 // target resolves the user's argument to a container.
-func (a *Commands) target(ctx context.Context, conn *client.HTTP, node, target string) (none workload.Container, err error) {
+func (a *Commands) target(
+	ctx context.Context,
+	conn *client.HTTP,
+	node, target string,
+) (none workload.Container, err error) {
 	if a.Project.Explicit && !strings.Contains(target, "/") {
 		target = a.Project.App + "/" + cmp.Or(a.Project.Services[target], target)
 	}
@@ -181,12 +205,15 @@ func (a *Commands) target(ctx context.Context, conn *client.HTTP, node, target s
 		name := strings.TrimPrefix(target, "/")
 		for _, c := range list.Value {
 			if app, service := c.Labels[workload.LabelApp], c.Labels[workload.LabelService]; app == name && service != "" {
-				return none, api.Invalidf("%s is an app", topology.Shorten(name)).WithHint("specify one of its services, such as %s/%s", app, service)
+				return none, api.Invalidf("%s is an app", topology.Shorten(name)).
+					WithHint("specify one of its services, such as %s/%s", app, service)
 			}
 		}
-		return none, api.NotFoundf("no running container %q found", topology.Shorten(name)).WithHint("run `piccolo ps` to list the running containers")
+		return none, api.NotFoundf("no running container %q found", topology.Shorten(name)).
+			WithHint("run `piccolo ps` to list the running containers")
 	case len(found) > 1:
-		a.Notef("piccolo: %d instances are running; using %s on %s", len(found), display.Sanitize(found[0].Name), display.Sanitize(found[0].NodeName))
+		a.Notef("piccolo: %d instances are running; using %s on %s",
+			len(found), display.Sanitize(found[0].Name), display.Sanitize(found[0].NodeName))
 	}
 	return found[0], nil
 }
@@ -216,7 +243,8 @@ func slotIs(c workload.Container, slot string) bool {
 func Instances(list []workload.Container, target string) ([]workload.Container, error) {
 	parts := strings.Split(target, "/")
 	if len(parts) > 3 || slices.Contains(parts, "") {
-		return nil, api.Invalidf("invalid instance %q", topology.Shorten(target)).WithHint("use APP/SERVICE or APP/SERVICE/SLOT")
+		return nil, api.Invalidf("invalid instance %q", topology.Shorten(target)).
+			WithHint("use APP/SERVICE or APP/SERVICE/SLOT")
 	}
 	var out []workload.Container
 	for _, c := range list {

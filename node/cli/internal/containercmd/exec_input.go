@@ -12,14 +12,16 @@ import (
 // ShortRunFlag is the hidden flag that arrange adds when it turns `piccolo run` into `piccolo app run`.
 const ShortRunFlag = "short-form"
 
-// attachment reports whether a command gets the standard input and a terminal, and warns about input that it does not get.
+// attachment reports whether a command gets the standard input and a terminal, and warns about input that it does not
+// get.
 func (a *Commands) attachment(c *ucli.Context) (stdin, tty bool) {
 	switch {
 	case c.IsSet("interactive") || c.Bool("tty"):
 		return c.Bool("interactive"), c.Bool("tty")
 	case !a.usesComposeDefaults(c):
 		if MayHaveInput(a.Streams.In) {
-			a.Notef("Warning: standard input is not passed to the command; use -i to pass it, or -i=false to hide this warning")
+			a.Notef("Warning: standard input is not passed to the command; " +
+				"use -i to pass it, or -i=false to hide this warning")
 		}
 		return false, false
 	case a.IsTerminal(a.Streams.In):
@@ -30,8 +32,9 @@ func (a *Commands) attachment(c *ucli.Context) (stdin, tty bool) {
 	return redirected(a.Streams.In), false
 }
 
-// usesComposeDefaults reports whether exec or run has a form that format 4 introduced. Those read their input by default, as
-// in Docker Compose. The older forms must not: in a `while read` loop, they would consume the rest of the script's list.
+// usesComposeDefaults reports whether exec or run has a form that format 4 introduced. Those read their input by
+// default, as in Docker Compose. The older forms must not: in a `while read` loop, they would consume the rest of the
+// script's list.
 func (a *Commands) usesComposeDefaults(c *ucli.Context) bool {
 	hasNewFlag := slices.ContainsFunc([]string{ShortRunFlag, "no-deps", "env-file", "profile"}, c.IsSet)
 	omitsCommand := c.NArg() == 1 && !c.IsSet("entrypoint")

@@ -24,19 +24,50 @@ import (
 
 func (a *Commands) LogsCommand() kit.Command {
 	return kit.Command{
-		Path: "logs", Synopsis: "[APP | [APP/]SERVICE… | CONTAINER]", Project: true, Usage: "show container logs",
-		Help: "Shows the logs of an app or service from all nodes, merged by time, or the logs of a single container as named by " +
-			"`piccolo ps`.\nWith -o json, prints one JSON object per line.",
-		Examples: []string{"piccolo logs shop", "piccolo logs -f --tail 20 shop/web", "piccolo logs --since 10m -t shop",
-			"piccolo logs --since 2026-03-01T12:00:00Z --until 2026-03-01T13:00:00Z shop", "piccolo logs -f db api", "piccolo logs --previous shop/web"},
+		Path:     "logs",
+		Synopsis: "[APP | [APP/]SERVICE… | CONTAINER]",
+		Project:  true,
+		Usage:    "show container logs",
+		Help: "Shows the logs of an app or service from all nodes, merged by time, " +
+			"or the logs of a single container as named by `piccolo ps`.\n" +
+			"With -o json, prints one JSON object per line.",
+		Examples: []string{
+			"piccolo logs shop",
+			"piccolo logs -f --tail 20 shop/web",
+			"piccolo logs --since 10m -t shop",
+			"piccolo logs --since 2026-03-01T12:00:00Z --until 2026-03-01T13:00:00Z shop",
+			"piccolo logs -f db api",
+			"piccolo logs --previous shop/web",
+		},
 		Flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "stream new lines until Ctrl-C"},
-			&ucli.BoolFlag{Name: "previous", Aliases: []string{"p"}, Usage: "show the last output of the containers that were replaced or removed"},
-			&ucli.StringFlag{Name: "tail", Aliases: []string{"n"}, Usage: "show the last `N` lines of each container", DefaultText: "all"},
-			&ucli.StringFlag{Name: "since", Usage: "show lines since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z, \"2026-03-01 12:00\")"},
+			&ucli.BoolFlag{
+				Name:    "previous",
+				Aliases: []string{"p"},
+				Usage:   "show the last output of the containers that were replaced or removed",
+			},
+			&ucli.StringFlag{
+				Name:        "tail",
+				Aliases:     []string{"n"},
+				Usage:       "show the last `N` lines of each container",
+				DefaultText: "all",
+			},
+			&ucli.StringFlag{
+				Name: "since",
+				Usage: "show lines since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z, " +
+					"\"2026-03-01 12:00\")",
+			},
 			&ucli.StringFlag{Name: "until", Usage: "show lines before `TIME`, in the same format as --since"},
-			&ucli.BoolFlag{Name: "timestamps", Aliases: []string{"t"}, Usage: "show timestamps, from the clock of each node"},
-			&ucli.StringFlag{Name: "node", Usage: "treat the argument as a container on `NODE` (name or ID); required if several nodes have a container with that name"},
+			&ucli.BoolFlag{
+				Name:    "timestamps",
+				Aliases: []string{"t"},
+				Usage:   "show timestamps, from the clock of each node",
+			},
+			&ucli.StringFlag{
+				Name: "node",
+				Usage: "treat the argument as a container on `NODE` (name or ID); " +
+					"required if several nodes have a container with that name",
+			},
 		},
 		Local: func(c *ucli.Context) error {
 			r, err := a.logRequest(c)
@@ -56,11 +87,13 @@ func (a *Commands) logRequest(c *ucli.Context) (r workload.LogRequest, err error
 		return r, api.Invalidf("flags --previous and --follow cannot be combined")
 	}
 	if c.IsSet("node") && (c.Bool("previous") || c.NArg() != 1) {
-		return r, api.Invalidf("flag --node selects a single, existing container").WithHint("omit it, and name an app or its services")
+		return r, api.Invalidf("flag --node selects a single, existing container").
+			WithHint("omit it, and name an app or its services")
 	}
 	if text := c.String("tail"); text != "" && text != "all" {
 		if r.Tail, err = strconv.Atoi(text); err != nil || r.Tail < 0 {
-			return r, api.Invalidf("flag --tail: invalid number of lines %q", topology.Shorten(text)).WithHint("use 0 or more, or all")
+			return r, api.Invalidf("flag --tail: invalid number of lines %q", topology.Shorten(text)).
+				WithHint("use 0 or more, or all")
 		}
 	}
 	if r.Since, err = a.TimeFlag(c, "since"); err != nil {
@@ -83,7 +116,8 @@ func (a *Commands) logs(c *ucli.Context, conn *client.HTTP, names []string, r wo
 	} else {
 		app, service, _ := strings.Cut(target, "/")
 		if app == "" || strings.Contains(service, "/") {
-			return api.Invalidf("invalid app or service %q", topology.Shorten(target)).WithHint("use APP or APP/SERVICE, or a container with --node")
+			return api.Invalidf("invalid app or service %q", topology.Shorten(target)).
+				WithHint("use APP or APP/SERVICE, or a container with --node")
 		}
 		p.prefix = true
 		partly, err = conn.AppLogs(c.Context, app, service, r, p.line)
@@ -101,7 +135,13 @@ func (a *Commands) logs(c *ucli.Context, conn *client.HTTP, names []string, r wo
 }
 
 // serviceLogs prints the current or previous logs of an app, or of some of its services.
-func (a *Commands) serviceLogs(c *ucli.Context, conn *client.HTTP, names []string, r workload.LogRequest, p *logPrinter) (partly bool, err error) {
+func (a *Commands) serviceLogs(
+	c *ucli.Context,
+	conn *client.HTTP,
+	names []string,
+	r workload.LogRequest,
+	p *logPrinter,
+) (partly bool, err error) {
 	app, services, err := a.ServicesOf(c.Context, conn, names)
 	if err != nil {
 		return false, err
@@ -150,7 +190,14 @@ func selectLines(lines []workload.LogLine, r workload.LogRequest) (selected []wo
 
 // otherLogs prints the logs of the container or service with the given name, after no app was found with that name. It
 // returns none if nothing matches.
-func (a *Commands) otherLogs(c *ucli.Context, conn *client.HTTP, name string, r workload.LogRequest, p *logPrinter, none error) (partly bool, err error) {
+func (a *Commands) otherLogs(
+	c *ucli.Context,
+	conn *client.HTTP,
+	name string,
+	r workload.LogRequest,
+	p *logPrinter,
+	none error,
+) (partly bool, err error) {
 	list, err := conn.Containers(c.Context, "", false)
 	if err != nil {
 		return false, err

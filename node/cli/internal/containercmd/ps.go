@@ -24,9 +24,19 @@ import (
 
 func (a *Commands) PsCommand() kit.Command {
 	return kit.Command{
-		Path: "ps", Args: "[NODE]", Synopsis: "[NODE|APP[/SERVICE]]", Usage: "list all containers, or those of a node or an app",
-		Help:     "Lists running containers. Use -a to include stopped ones. If a node and an app have the same name, use --app for the app.",
-		Examples: []string{"piccolo ps", "piccolo ps shop", "piccolo ps -a board-2", "piccolo ps --app shop/web", "piccolo ps --stats -o wide"},
+		Path:     "ps",
+		Args:     "[NODE]",
+		Synopsis: "[NODE|APP[/SERVICE]]",
+		Usage:    "list all containers, or those of a node or an app",
+		Help: "Lists running containers. Use -a to include stopped ones. " +
+			"If a node and an app have the same name, use --app for the app.",
+		Examples: []string{
+			"piccolo ps",
+			"piccolo ps shop",
+			"piccolo ps -a board-2",
+			"piccolo ps --app shop/web",
+			"piccolo ps --stats -o wide",
+		},
 		Flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "include stopped containers"},
 			&ucli.StringFlag{Name: "app", Usage: "show only containers of `APP[/SERVICE]`"},
@@ -102,7 +112,10 @@ func alive(list []workload.Container) []workload.Container {
 }
 
 func (a *Commands) containerTable(list []workload.Container, stats bool) *kit.Grid {
-	g := &kit.Grid{Session: a.Session, Head: []string{"NODE", "NAME", "IMAGE", "STATE", "HEALTH", "RESTARTS", "STARTED", "PORTS"}}
+	g := &kit.Grid{
+		Session: a.Session,
+		Head:    []string{"NODE", "NAME", "IMAGE", "STATE", "HEALTH", "RESTARTS", "STARTED", "PORTS"},
+	}
 	if stats {
 		g.Head = append(g.Head, "CPU", "MEMORY")
 	}
@@ -171,10 +184,14 @@ const topInterval = 2 * time.Second
 
 func (a *Commands) TopCommand() kit.Command {
 	return kit.Command{
-		Path: "top", Args: "[APP[/SERVICE]]", Alias: "stats", Usage: "show live CPU and memory usage",
-		Help: "Shows the containers managed by piccolo, busiest first, until Ctrl-C. If the output is not a terminal, prints them " +
-			"once.\nCPU is a percentage of one core. --nodes shows nodes instead, and --since shows their usage history. With " +
-			"either flag, the argument selects a node.",
+		Path:  "top",
+		Args:  "[APP[/SERVICE]]",
+		Alias: "stats",
+		Usage: "show live CPU and memory usage",
+		Help: "Shows the containers managed by piccolo, busiest first, until Ctrl-C. " +
+			"If the output is not a terminal, prints them once.\nCPU is a percentage of one core. " +
+			"--nodes shows nodes instead, and --since shows their usage history. " +
+			"With either flag, the argument selects a node.",
 		Examples: []string{"piccolo top", "piccolo top shop/web", "piccolo top --nodes", "piccolo top --since 1d",
 			"piccolo top --no-stream -o json", "piccolo stats shop"},
 		Flags: []ucli.Flag{
@@ -229,7 +246,9 @@ func (a *Commands) topLive(c *ucli.Context, conn *client.HTTP, target string) er
 func (a *Commands) topPage(c *ucli.Context, conn *client.HTTP, target string) (any, *kit.Grid, error) {
 	if c.Bool("nodes") {
 		answer, err := conn.Stale().Nodes(c.Context)
-		nodes := slices.DeleteFunc(answer.Value, func(n topology.Node) bool { return target != "" && !n.Called(target) && n.Name != target })
+		nodes := slices.DeleteFunc(answer.Value, func(n topology.Node) bool {
+			return target != "" && !n.Called(target) && n.Name != target
+		})
 		return nodes, a.nodeUsageTable(nodes), err
 	}
 	list, err := a.topContainers(c, conn, target)
@@ -262,7 +281,10 @@ func (a *Commands) topContainers(c *ucli.Context, conn *client.HTTP, target stri
 }
 
 func (a *Commands) topTable(list []workload.Container) *kit.Grid {
-	g := &kit.Grid{Session: a.Session, Head: []string{"APP", "SERVICE", "SLOT", "NODE", "CPU", "MEMORY", "LIMIT", "CONTAINER"}}
+	g := &kit.Grid{
+		Session: a.Session,
+		Head:    []string{"APP", "SERVICE", "SLOT", "NODE", "CPU", "MEMORY", "LIMIT", "CONTAINER"},
+	}
 	for _, c := range list {
 		slot, limit := c.Labels[workload.LabelSlot], ""
 		if slot == c.Node {

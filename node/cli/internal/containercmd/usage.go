@@ -20,7 +20,8 @@ import (
 
 func (a *Commands) HealthCommand() kit.Command {
 	return kit.Command{
-		Path: "health", Usage: "show the health scores of the cluster, its nodes and its apps",
+		Path:  "health",
+		Usage: "show the health scores of the cluster, its nodes and its apps",
 		Help:  "Each score is 100 minus the deductions listed next to it.",
 		Flags: []ucli.Flag{kit.StaleFlag()},
 		Run:   kit.ShowPage(a.Session, kit.Cached(a.Session, (*client.HTTP).Health), a.healthPage),
@@ -49,7 +50,10 @@ func (a *Commands) healthPage(w io.Writer, h workload.Health) {
 
 // nodeUsageTable returns a table of the metrics in each node's last heartbeat.
 func (a *Commands) nodeUsageTable(nodes []topology.Node) *kit.Grid {
-	g := &kit.Grid{Session: a.Session, Head: []string{"NODE", "CPU", "LOAD", "MEMORY", "DISK", "TEMPERATURE", "HEARTBEAT"}}
+	g := &kit.Grid{
+		Session: a.Session,
+		Head:    []string{"NODE", "CPU", "LOAD", "MEMORY", "DISK", "TEMPERATURE", "HEARTBEAT"},
+	}
 	for _, n := range nodes {
 		u := n.Usage
 		if u == nil || n.LastHeartbeat == nil {
@@ -81,7 +85,8 @@ func (a *Commands) topSince(c *ucli.Context, conn *client.HTTP, node string) err
 		return err
 	}
 	if list = slices.DeleteFunc(list, func(h workload.UsageHistory) bool { return node != "" && h.Name != node && h.Node != node }); len(list) == 0 {
-		return api.NotFoundf("node %q not found", topology.Shorten(node)).WithHint("with --since, the argument must be a node; run `piccolo node ls` to list the nodes")
+		return api.NotFoundf("node %q not found", topology.Shorten(node)).
+			WithHint("with --since, the argument must be a node; run `piccolo node ls` to list the nodes")
 	}
 	return a.Print(list, func(w io.Writer) {
 		g := &kit.Grid{Session: a.Session, Head: []string{"NODE", "METRIC", "MIN", "MEAN", "MAX", "SINCE", "TREND"}}
@@ -89,7 +94,10 @@ func (a *Commands) topSince(c *ucli.Context, conn *client.HTTP, node string) err
 			rows := len(g.Rows)
 			for _, name := range workload.UsageFigures() {
 				if cells := MetricCells(name, h.Figures[name]); cells != nil {
-					g.Add(slices.Concat([]string{h.Name}, cells, []string{display.Ago(h.From, a.Now()), Sparkline(h.Figures[name])})...)
+					g.Add(slices.Concat([]string{h.Name}, cells, []string{
+						display.Ago(h.From, a.Now()),
+						Sparkline(h.Figures[name]),
+					})...)
 				}
 			}
 			if len(g.Rows) == rows {
@@ -115,9 +123,14 @@ func MetricCells(name string, values []*float32) []string {
 		name, format string
 		unit         float64
 	}{
-		"cpu_percent": {"CPU", "%.0f%%", 1}, "load1": {"load", "%.2f", 1}, "memory_used": {"memory", "%.0f MiB", 1}, "disk_used_percent": {"disk", "%.0f%%", 1},
-		"temperature": {"temperature", "%.0f °C", 1}, "network_received": {"received", "%.1f KiB/s", 1024}, "network_sent": {"sent", "%.1f KiB/s", 1024},
-		"disk_written": {"written", "%.1f KiB/s", 1024},
+		"cpu_percent":       {"CPU", "%.0f%%", 1},
+		"load1":             {"load", "%.2f", 1},
+		"memory_used":       {"memory", "%.0f MiB", 1},
+		"disk_used_percent": {"disk", "%.0f%%", 1},
+		"temperature":       {"temperature", "%.0f °C", 1},
+		"network_received":  {"received", "%.1f KiB/s", 1024},
+		"network_sent":      {"sent", "%.1f KiB/s", 1024},
+		"disk_written":      {"written", "%.1f KiB/s", 1024},
 	}[name]
 	cells := []string{shown.name}
 	for _, v := range []float64{least, sum / n, most} {

@@ -34,42 +34,60 @@ import (
 
 func (a *Commands) ImageCommands() []kit.Command {
 	return []kit.Command{{
-		Path: "image", Usage: "manage images stored in the cluster, without a registry",
-		Help: "Masters store pushed images, and nodes fetch them on demand. All other images are pulled from their registry. " +
+		Path:  "image",
+		Usage: "manage images stored in the cluster, without a registry",
+		Help: "Masters store pushed images, and nodes fetch them on demand. " +
+			"All other images are pulled from their registry. " +
 			"Store registry credentials as a secret: printf USER:PASSWORD | piccolo secret create " + workload.RegistrySecret("ghcr.io"),
 		Examples: []string{"piccolo image push app:1", "docker save app:1 | piccolo image push -", "piccolo image ls",
 			"piccolo image prune"},
 	}, {
-		Path: "image push", Args: "IMAGE…", Usage: "push images to the cluster",
-		Help: "IMAGE is a local Podman or Docker image, an archive from `podman save`, `docker save` or a builder (docker-archive " +
-			"or oci-archive), or - for standard input. Only missing layers are uploaded, and an interrupted push resumes. If " +
-			"the nodes have different architectures, build a multi-platform oci-archive: docker buildx build --platform " +
-			"linux/arm64,linux/amd64 -o type=oci,dest=app.tar .",
+		Path:  "image push",
+		Args:  "IMAGE…",
+		Usage: "push images to the cluster",
+		Help: "IMAGE is a local Podman or Docker image, an archive from `podman save`, " +
+			"`docker save` or a builder (docker-archive or oci-archive), or - for standard input. " +
+			"Only missing layers are uploaded, and an interrupted push resumes. " +
+			"If the nodes have different architectures, build a multi-platform oci-archive: " +
+			"docker buildx build --platform linux/arm64,linux/amd64 -o type=oci,dest=app.tar .",
 		Examples: []string{"piccolo image push app:1", "piccolo image push --from docker app:1 db:1",
 			"piccolo image push app.tar --name app:1", "docker save app:1 | ssh board piccolo image push -"},
 		Flags: []ucli.Flag{
-			&ucli.StringFlag{Name: "from", Usage: "`SOURCE` of the images: podman, docker or archive (default: tries archive, podman, then docker)"},
+			&ucli.StringFlag{
+				Name: "from",
+				Usage: "`SOURCE` of the images: podman, docker or archive (default: tries archive, podman, " +
+					"then docker)",
+			},
 			&ucli.StringFlag{Name: "platform", Usage: "push only the `OS/ARCH` variant of a multi-platform image"},
 			&ucli.StringFlag{Name: "name", Usage: "`NAME` of the image in the cluster (default: its current name)"},
-			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until a second master has the image"},
+			&ucli.BoolFlag{
+				Name:    "detach",
+				Aliases: []string{"d"},
+				Usage:   "do not wait until a second master has the image",
+			},
 		},
 		Run: a.pushImages,
 	}, {
-		Path: "image ls", Usage: "list the images in the cluster",
-		Help: "Older versions of a tag are listed as long as a retained app revision uses them. If SIZE shows a registry, the " +
-			"image is not stored in the cluster: nodes pull it from there, at the digest that the tag had when the app was deployed.",
+		Path:  "image ls",
+		Usage: "list the images in the cluster",
+		Help: "Older versions of a tag are listed as long as a retained app revision uses them. " +
+			"If SIZE shows a registry, the image is not stored in the cluster: nodes pull it from there, " +
+			"at the digest that the tag had when the app was deployed.",
 		Examples: []string{"piccolo image ls", "piccolo image ls -o json"},
 		Run: kit.ShowTable(a.Session, allImages, "No images found. Run `piccolo image push IMAGE` to push one.",
 			[]string{"IMAGE", "DIGEST", "PLATFORMS", "SIZE", "PUSHED", "USED BY"}, imageRow),
 	}, {
-		Path: "image rm", Args: "IMAGE…", Usage: "remove images that no retained app revision uses",
+		Path:     "image rm",
+		Args:     "IMAGE…",
+		Usage:    "remove images that no retained app revision uses",
 		Help:     "IMAGE is a name, or a digest as shown by `piccolo image ls`.",
 		Examples: []string{"piccolo image rm app:1", "piccolo image rm 3f9c2a71d04e"},
 		Run:      a.removeImages,
 	}, {
-		Path: "image prune", Usage: "remove all images that no retained app revision uses",
-		Help: "Unused images are otherwise removed after a week. The newest ten revisions of each app are retained. Nodes delete " +
-			"their local copies within a day.",
+		Path:  "image prune",
+		Usage: "remove all images that no retained app revision uses",
+		Help: "Unused images are otherwise removed after a week. The newest ten revisions of each app are retained. " +
+			"Nodes delete their local copies within a day.",
 		Run: kit.ShowPage(a.Session, kit.Live((*client.HTTP).PruneImages), func(w io.Writer, list []api.ImageStatus) {
 			for _, i := range list {
 				fmt.Fprintf(w, "%s (%s, %s)\n", display.Sanitize(i.Ref), shortDigest(i.Digest), imagePlace(i))
@@ -96,7 +114,15 @@ func (a *Commands) pushImages(c *ucli.Context, conn *client.HTTP, args []string)
 	if c.String("name") != "" && len(args) > 1 {
 		return api.Invalidf("--name requires a single image, but %d were given", len(args))
 	}
-	p := &Pusher{Session: a.Session, Conn: conn, From: c.String("from"), platform: c.String("platform"), name: c.String("name"), Detach: c.Bool("detach"), Pause: SendPause}
+	p := &Pusher{
+		Session:  a.Session,
+		Conn:     conn,
+		From:     c.String("from"),
+		platform: c.String("platform"),
+		name:     c.String("name"),
+		Detach:   c.Bool("detach"),
+		Pause:    SendPause,
+	}
 	out := []api.ImageStatus{}
 	for _, arg := range args {
 		list, err := p.Push(c.Context, arg)
@@ -157,11 +183,13 @@ func chooseImage(list []api.ImageStatus, arg string) (api.ImageStatus, error) {
 	}
 	switch len(found) {
 	case 0:
-		return api.ImageStatus{}, api.NotFoundf("image %q not found in the cluster", arg).WithHint("run `piccolo image ls` to list the images")
+		return api.ImageStatus{}, api.NotFoundf("image %q not found in the cluster", arg).
+			WithHint("run `piccolo image ls` to list the images")
 	case 1:
 		return found[0], nil
 	}
-	return api.ImageStatus{}, api.Invalidf("%q matches more than one image", arg).WithHint("use a longer prefix of the digest shown by `piccolo image ls`")
+	return api.ImageStatus{}, api.Invalidf("%q matches more than one image", arg).
+		WithHint("use a longer prefix of the digest shown by `piccolo image ls`")
 }
 
 const (
@@ -203,7 +231,8 @@ func (p *Pusher) Push(ctx context.Context, arg string) ([]api.ImageStatus, error
 		return nil, api.Invalidf("cannot push %s: %w", arg, err)
 	}
 	if p.name != "" && len(list) > 1 {
-		return nil, api.Invalidf("cannot push %s: --name requires a single image, but the archive contains %d", arg, len(list))
+		return nil, api.Invalidf("cannot push %s: --name requires a single image, but the archive contains %d",
+			arg, len(list))
 	}
 	var out []api.ImageStatus
 	for _, i := range list {
@@ -286,7 +315,8 @@ func (p *Pusher) file(ctx context.Context, arg, dir string) (file, name string, 
 		return arg, "", nil
 	}
 	if p.Session.IsTerminal(p.Session.Streams.In) {
-		return "", "", api.Invalidf("refusing to read an archive from a terminal").WithHint("docker save app:1 | piccolo image push -")
+		return "", "", api.Invalidf("refusing to read an archive from a terminal").
+			WithHint("docker save app:1 | piccolo image push -")
 	}
 	file, err = SaveTo(dir, func(w io.Writer) error {
 		copied := make(chan error, 1)
@@ -328,7 +358,8 @@ func (p *Pusher) Send(ctx context.Context, name string, i archive.Image) (status
 			return status, fmt.Errorf("cannot push %s: %w", name, err)
 		}
 	}
-	p.Session.Step(fmt.Sprintf("%s: uploaded %s of %s; the rest was already in the cluster", name, display.Size(sent), display.Size(all)))
+	p.Session.Step(fmt.Sprintf("%s: uploaded %s of %s; the rest was already in the cluster",
+		name, display.Size(sent), display.Size(all)))
 	p.uploaded = p.uploaded || sent > 0
 	if !p.Detach {
 		p.AwaitCopy(ctx, &status)
@@ -356,7 +387,12 @@ func (p *Pusher) SendBlob(ctx context.Context, b archive.Blob, bar *kit.Progress
 		return 0, err
 	}
 	defer func() { _ = f.Close() }() // read-only
-	wait := &backoff.ExponentialBackOff{InitialInterval: p.Pause, Multiplier: 2, RandomizationFactor: 0.2, MaxInterval: 25 * p.Pause}
+	wait := &backoff.ExponentialBackOff{
+		InitialInterval:     p.Pause,
+		Multiplier:          2,
+		RandomizationFactor: 0.2,
+		MaxInterval:         25 * p.Pause,
+	}
 	last, idle := int64(-1), 0
 	var moved time.Time // time of the last progress
 	for {
@@ -408,10 +444,16 @@ func (p *Pusher) AwaitCopy(ctx context.Context, status *api.ImageStatus) {
 	p.Session.Step("waiting until a second master has the image")
 	ctx, cancel := context.WithTimeout(ctx, replicationTimeout)
 	defer cancel()
-	wait := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 1.5, MaxInterval: 2 * time.Second}
+	wait := &backoff.ExponentialBackOff{
+		InitialInterval: 100 * time.Millisecond,
+		Multiplier:      1.5,
+		MaxInterval:     2 * time.Second,
+	}
 	for len(status.HeldBy) < want {
 		if !wake.Sleep(ctx, wait.NextBackOff()) {
-			p.Session.Notef("Warning: only %s has %s so far. The other masters are still fetching it; until they finish, losing that master loses the image.", strings.Join(status.HeldBy, ", "), display.Sanitize(status.Ref))
+			p.Session.Notef("Warning: only %s has %s so far. The other masters are still fetching it; "+
+				"until they finish, losing that master loses the image.",
+				strings.Join(status.HeldBy, ", "), display.Sanitize(status.Ref))
 			return
 		}
 		if now, err := p.Conn.Image(ctx, status.ID, false); err == nil {
@@ -426,9 +468,13 @@ func (p *Pusher) page(w io.Writer, list []api.ImageStatus) {
 		if !i.Changed && !p.uploaded {
 			word = "is already in the cluster"
 		}
-		fmt.Fprintf(w, "%s %s: %s, %s, for %s, on %s.\n", display.Sanitize(i.Ref), word, shortDigest(i.Digest), display.Size(i.Size), strings.Join(i.Platforms, ", "), strings.Join(i.HeldBy, ", "))
+		fmt.Fprintf(w, "%s %s: %s, %s, for %s, on %s.\n",
+			display.Sanitize(i.Ref), word, shortDigest(i.Digest), display.Size(i.Size), strings.Join(i.Platforms, ", "), strings.Join(i.HeldBy, ", "))
 		if len(i.Unfit) > 0 {
-			fmt.Fprintf(w, "It cannot run on %s, which %s a different architecture.\n", display.Sanitize(strings.Join(i.Unfit, ", ")), map[bool]string{true: "has", false: "have"}[len(i.Unfit) == 1])
+			fmt.Fprintf(w, "It cannot run on %s, which %s a different architecture.\n", display.Sanitize(strings.Join(i.Unfit, ", ")), map[bool]string{
+				true:  "has",
+				false: "have",
+			}[len(i.Unfit) == 1])
 		}
 	}
 }

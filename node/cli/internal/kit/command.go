@@ -57,9 +57,14 @@ func Cached[T any](a *Session, get func(*client.HTTP, context.Context) (client.A
 }
 
 // CachedByName is like cached, and passes the command's first argument.
-func CachedByName[T any](a *Session, get func(*client.HTTP, context.Context, string) (client.Answer[T], error)) Query[T] {
+func CachedByName[T any](
+	a *Session,
+	get func(*client.HTTP, context.Context, string) (client.Answer[T], error),
+) Query[T] {
 	return func(c *ucli.Context, conn *client.HTTP, args []string) (T, error) {
-		named := func(conn *client.HTTP, ctx context.Context) (client.Answer[T], error) { return get(conn, ctx, args[0]) }
+		named := func(conn *client.HTTP, ctx context.Context) (client.Answer[T], error) {
+			return get(conn, ctx, args[0])
+		}
 		return Cached(a, named)(c, conn, args)
 	}
 }
@@ -101,8 +106,8 @@ func (a *Session) Change(do func(*client.HTTP, context.Context, string) error, o
 	}
 }
 
-// Positionals validates the number of positional arguments and returns them, padded with "" for omitted ones. names are their
-// names in the help text. Optional names are in brackets, and the last may be variadic (…).
+// Positionals validates the number of positional arguments and returns them, padded with "" for omitted ones. names are
+// their names in the help text. Optional names are in brackets, and the last may be variadic (…).
 func Positionals(c *ucli.Context, names ...string) ([]string, error) {
 	least := 0
 	for _, n := range names {
@@ -126,7 +131,8 @@ func Positionals(c *ucli.Context, names ...string) ([]string, error) {
 		names = names[:len(names)-1]
 	}
 	if len(got) > len(names) {
-		return nil, api.Invalidf("%s: unexpected argument %q", c.Command.HelpName, topology.Shorten(got[len(names)])).WithHint("%s", hint)
+		return nil, api.Invalidf("%s: unexpected argument %q", c.Command.HelpName, topology.Shorten(got[len(names)])).
+			WithHint("%s", hint)
 	}
 	return append(got, make([]string, len(names)-len(got))...), nil
 }

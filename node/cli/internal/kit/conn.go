@@ -112,8 +112,13 @@ func (a *Session) NoDaemon(err error) error {
 	if err := a.StorageAbsent(); err != nil {
 		return err
 	}
-	return &api.Error{Kind: api.KindUnavailable, Message: known.Message + ": this machine is not in a cluster", Err: err,
-		Hint: "run `piccolo init` to create a cluster, `piccolo join` to join one, `piccolo login` to manage one remotely, or `piccolo install` to set up boards over SSH"}
+	return &api.Error{
+		Kind:    api.KindUnavailable,
+		Message: known.Message + ": this machine is not in a cluster",
+		Err:     err,
+		Hint: "run `piccolo init` to create a cluster, `piccolo join` to join one, " +
+			"`piccolo login` to manage one remotely, or `piccolo install` to set up boards over SSH",
+	}
 }
 
 // NotListening reports whether err means that nothing is listening on the socket.
@@ -125,7 +130,11 @@ var errFound = errors.New("found")
 
 // UntilNode watches the nodes until one satisfies match. It retries while the daemon is unavailable.
 func UntilNode(ctx context.Context, c *client.HTTP, match func(topology.Node) bool) error {
-	wait := &backoff.ExponentialBackOff{InitialInterval: 20 * time.Millisecond, Multiplier: 1.5, MaxInterval: 500 * time.Millisecond}
+	wait := &backoff.ExponentialBackOff{
+		InitialInterval: 20 * time.Millisecond,
+		Multiplier:      1.5,
+		MaxInterval:     500 * time.Millisecond,
+	}
 	_, err := backoff.Retry(ctx, func() (struct{}, error) {
 		err := c.Watch(ctx, []string{feed.KindNode}, "", func(ch feed.Change) error {
 			var n topology.Node
@@ -147,12 +156,20 @@ func UntilNode(ctx context.Context, c *client.HTTP, match func(topology.Node) bo
 
 // StaleFlag is shared by the commands that read cluster state.
 func StaleFlag() ucli.Flag {
-	return &ucli.BoolFlag{Name: "stale", Usage: "return the queried node's cached state immediately (the fallback when the masters have no quorum)"}
+	return &ucli.BoolFlag{
+		Name:  "stale",
+		Usage: "return the queried node's cached state immediately (the fallback when the masters have no quorum)",
+	}
 }
 
-// ReadState runs a read request. If the masters have no quorum, it falls back to the queried node's cached state and prints
-// a notice.
-func ReadState[T any](a *Session, c *ucli.Context, conn *client.HTTP, request func(*client.HTTP, context.Context) (client.Answer[T], error)) (client.Answer[T], error) {
+// ReadState runs a read request. If the masters have no quorum, it falls back to the queried node's cached state and
+// prints a notice.
+func ReadState[T any](
+	a *Session,
+	c *ucli.Context,
+	conn *client.HTTP,
+	request func(*client.HTTP, context.Context) (client.Answer[T], error),
+) (client.Answer[T], error) {
 	if c.Bool("stale") {
 		answer, err := request(conn.Stale(), c.Context)
 		if err == nil {
@@ -209,8 +226,8 @@ func (a *Session) Connect(c *ucli.Context, do func(*client.HTTP) error) error {
 	return a.NoDaemon(do(conn))
 }
 
-// Request validates the arguments against names (see positionals) and then connects. If the first argument is an app, it adds
-// hints to errors about it. In a project, that argument may be omitted, and do then gets no arguments.
+// Request validates the arguments against names (see positionals) and then connects. If the first argument is an app,
+// it adds hints to errors about it. In a project, that argument may be omitted, and do then gets no arguments.
 func (a *Session) Request(c *ucli.Context, names []string, do ServerFunc) error {
 	ofApp := len(names) > 0 && strings.HasPrefix(names[0], "APP")
 	if ofApp && !c.Args().Present() && a.Project.App != "" {
@@ -252,7 +269,11 @@ const unavailableTimeout = 5 * time.Minute
 
 // RetryUnavailable retries request while the master is unavailable, for example after a restart.
 func RetryUnavailable[T any](ctx context.Context, request func() (T, error)) (T, error) {
-	wait := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 2, MaxInterval: 5 * time.Second}
+	wait := &backoff.ExponentialBackOff{
+		InitialInterval: 100 * time.Millisecond,
+		Multiplier:      2,
+		MaxInterval:     5 * time.Second,
+	}
 	return backoff.Retry(ctx, func() (T, error) {
 		answer, err := request()
 		if err != nil && Classify(err).Kind != api.KindUnavailable {

@@ -124,7 +124,9 @@ func ParseContexts(path string, text []byte) (c Contexts, err error) {
 	}
 	for _, s := range c.Contexts {
 		if settings.CheckServer(s.Server) != nil || s.Name == "" {
-			return Contexts{}, api.Invalidf("cannot read contexts from %s: context %q has no valid server", path, topology.Shorten(s.Name)).WithHint("delete the file and log in again")
+			return Contexts{}, api.Invalidf("cannot read contexts from %s: context %q has no valid server",
+				path, topology.Shorten(s.Name)).
+				WithHint("delete the file and log in again")
 		}
 	}
 	return c, nil
@@ -168,20 +170,26 @@ type ContextLine struct {
 
 func (a *Session) ContextCommands() []Command {
 	return []Command{{
-		Path: "context", Usage: "switch between the clusters that you have logged in to",
+		Path:  "context",
+		Usage: "switch between the clusters that you have logged in to",
 		Examples: []string{"piccolo context ls", "piccolo context use farm",
 			"piccolo context use local    # the daemon on this machine"},
 	}, {
-		Path: "context ls", Usage: "list the contexts",
+		Path:  "context ls",
+		Usage: "list the contexts",
 		Local: a.listContexts,
 	}, {
-		Path: "context use", Args: "NAME", Usage: "set the current context",
+		Path:     "context use",
+		Args:     "NAME",
+		Usage:    "set the current context",
 		Examples: []string{"piccolo context use farm"},
 		Local: func(c *ucli.Context) error {
 			return a.changeContexts(c, "Switched to context", func(cs *Contexts, name string) { cs.Current = name })
 		},
 	}, {
-		Path: "context rm", Args: "NAME", Usage: "remove a context and its API key",
+		Path:     "context rm",
+		Args:     "NAME",
+		Usage:    "remove a context and its API key",
 		Examples: []string{"piccolo context rm farm"},
 		Local: func(c *ucli.Context) error {
 			return a.changeContexts(c, "Removed context", func(cs *Contexts, name string) {
@@ -204,7 +212,8 @@ func (a *Session) listContexts(c *ucli.Context) error {
 		list = append(list, ContextLine{s.Name, s.Server, s.Cluster, s.Name == cs.Current})
 		g.Add(map[string]string{cs.Current: "*"}[s.Name], s.Name, s.Server, s.Cluster)
 	}
-	return a.PrintTable(list, g, "No contexts found; commands use the local daemon. Run `piccolo login` to add a context.")
+	return a.PrintTable(list, g, "No contexts found; commands use the local daemon. "+
+		"Run `piccolo login` to add a context.")
 }
 
 func (a *Session) changeContexts(c *ucli.Context, did string, change func(*Contexts, string)) error {
@@ -216,7 +225,8 @@ func (a *Session) changeContexts(c *ucli.Context, did string, change func(*Conte
 	if name == localContext && c.Command.Name == "use" {
 		name = ""
 	} else if _, ok := cs.Find(name); !ok {
-		return api.NotFoundf("context %q not found", topology.Shorten(name)).WithHint("run `piccolo context ls` to list the contexts, or `piccolo login` to add one")
+		return api.NotFoundf("context %q not found", topology.Shorten(name)).
+			WithHint("run `piccolo context ls` to list the contexts, or `piccolo login` to add one")
 	}
 	change(&cs, name)
 	if err := a.WriteContexts(cs); err != nil {
@@ -227,12 +237,16 @@ func (a *Session) changeContexts(c *ucli.Context, did string, change func(*Conte
 
 func (a *Session) LoginCommand() Command {
 	return Command{
-		Path: "login", Args: "MASTER[:PORT]", Usage: "log in to a cluster from this machine",
+		Path:  "login",
+		Args:  "MASTER[:PORT]",
+		Usage: "log in to a cluster from this machine",
 		Help: "Log in with an API key or an admin token. It pins the cluster's CA, so no other server is trusted. " +
-			"The first admin token is in admin.token in the " +
-			"first master's data directory. The token is verified and then saved to ~/.config/piccolo/config.yaml, readable only by you.",
-		Examples: []string{"piccolo login 10.0.0.1 --token-file admin.token",
-			"ssh pi@10.0.0.1 sudo cat /var/lib/piccolo/admin.token | piccolo login https://10.0.0.1 --token-file - --context farm"},
+			"The first admin token is in admin.token in the first master's data directory. " +
+			"The token is verified and then saved to ~/.config/piccolo/config.yaml, readable only by you.",
+		Examples: []string{
+			"piccolo login 10.0.0.1 --token-file admin.token",
+			"ssh pi@10.0.0.1 sudo cat /var/lib/piccolo/admin.token | piccolo login https://10.0.0.1 --token-file - --context farm",
+		},
 		Flags: []ucli.Flag{
 			&ucli.StringFlag{Name: "token", Usage: "API key or admin `TOKEN` [$PICCOLO_TOKEN]"},
 			&ucli.StringFlag{Name: "token-file", Usage: "read the API key from `FILE`; - for standard input"},
@@ -251,17 +265,21 @@ func (a *Session) login(c *ucli.Context) error {
 		server = "https://" + server
 	}
 	if u, err := url.Parse(server); err != nil || u.Scheme != "https" || settings.CheckServer(server) != nil {
-		return api.Invalidf("invalid server %q", topology.Shorten(server)).WithHint("use an address such as https://10.0.0.1:7443")
+		return api.Invalidf("invalid server %q", topology.Shorten(server)).
+			WithHint("use an address such as https://10.0.0.1:7443")
 	}
 	server = withPort(server)
 	if name := c.String("context"); c.IsSet("context") {
 		if err := topology.ValidateName(name); err != nil || name == localContext {
-			return api.Invalidf("flag --context: invalid context name %q", topology.Shorten(name)).WithHint("use a-z, 0-9 and '-'")
+			return api.Invalidf("flag --context: invalid context name %q", topology.Shorten(name)).
+				WithHint("use a-z, 0-9 and '-'")
 		}
 	}
 	text, err := a.ReadToken(c)
 	if errors.Is(err, ErrNoToken) {
-		return Classify(err).WithHint("pass /var/lib/piccolo/admin.token of the first master with --token-file FILE or PICCOLO_TOKEN, or run `piccolo install USER@MASTER` to log in over SSH")
+		return Classify(err).
+			WithHint("pass /var/lib/piccolo/admin.token of the first master with --token-file FILE or PICCOLO_TOKEN, " +
+				"or run `piccolo install USER@MASTER` to log in over SSH")
 	} else if err != nil {
 		return err
 	}
@@ -282,7 +300,12 @@ func (a *Session) login(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	return a.saveLogin(c.String("context"), SavedContext{Server: server, Masters: OtherMasters(nodes.Value, server), Cluster: st.Value.Cluster.Name, Token: token.Reveal()})
+	return a.saveLogin(c.String("context"), SavedContext{
+		Server:  server,
+		Masters: OtherMasters(nodes.Value, server),
+		Cluster: st.Value.Cluster.Name,
+		Token:   token.Reveal(),
+	})
 }
 
 // OtherMasters returns the URLs of all masters except server.

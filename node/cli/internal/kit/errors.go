@@ -26,7 +26,9 @@ func Classify(err error) *api.Error {
 	e := classifyCause(err)
 	if dns, ok := errors.AsType[*net.DNSError](err); ok && strings.HasSuffix(strings.TrimSuffix(dns.Name, "."), ".local") {
 		local := *e
-		return local.WithHint(".local names cannot be resolved here; use the IP address from `piccolo discover`, or run `piccolo join` without an address to find the master automatically")
+		return local.WithHint(".local names cannot be resolved here; " +
+			"use the IP address from `piccolo discover`, " +
+			"or run `piccolo join` without an address to find the master automatically")
 	}
 	return e
 }
@@ -50,22 +52,33 @@ func classifyCause(err error) *api.Error {
 		}
 	}
 	if network(err) {
-		return &api.Error{Kind: api.KindUnavailable, Message: err.Error(), Hint: "check the address, and that a master is running there", Err: err}
+		return &api.Error{
+			Kind:    api.KindUnavailable,
+			Message: err.Error(),
+			Hint:    "check the address, and that a master is running there",
+			Err:     err,
+		}
 	}
 	return api.Classify(err)
 }
 
 // badToken describes a malformed token. It strips the ErrBadToken prefix, which would repeat the message.
 func badToken(err error) *api.Error {
-	e := &api.Error{Kind: api.KindInvalid, Message: strings.Replace(err.Error(), auth.ErrBadToken.Error()+": ", "", 1), Err: err}
+	e := &api.Error{
+		Kind:    api.KindInvalid,
+		Message: strings.Replace(err.Error(), auth.ErrBadToken.Error()+": ", "", 1),
+		Err:     err,
+	}
 	if errors.Is(err, auth.ErrTokenKind) {
-		return e.WithHint("run `piccolo token create` on a master to get a join token; API keys are for `piccolo login`")
+		return e.WithHint("run `piccolo token create` on a master to get a join token; " +
+			"API keys are for `piccolo login`")
 	}
 	return e.WithHint("copy the whole token again, or run `piccolo token create` on a master to get a new one")
 }
 
 func badAPIToken(err error) *api.Error {
-	return badToken(err).WithHint("copy the whole token again (the initial token is in admin.token in the first master's data directory), or run `piccolo token create --admin` on a master to get a new one")
+	return badToken(err).
+		WithHint("copy the whole token again (the initial token is in admin.token in the first master's data directory), or run `piccolo token create --admin` on a master to get a new one")
 }
 
 // network reports whether err is a network error. Checking for net.Error is not enough, because every system call error

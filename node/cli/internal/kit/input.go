@@ -51,7 +51,8 @@ func (a *Session) ReadPassword() (string, error) {
 // CheckMaster accepts HOST, IP, [IP], HOST:PORT and [IP]:PORT.
 func CheckMaster(master string) error {
 	bad := func(why string) error {
-		return api.Invalidf("invalid master %q: %s", topology.Shorten(master), why).WithHint("use an address such as 10.0.0.1, board-1.lan or 10.0.0.1:7443")
+		return api.Invalidf("invalid master %q: %s", topology.Shorten(master), why).
+			WithHint("use an address such as 10.0.0.1, board-1.lan or 10.0.0.1:7443")
 	}
 	if strings.Contains(master, "/") {
 		return bad("must be a host, not a URL")
@@ -153,9 +154,11 @@ func (a *Session) ReadToken(c *ucli.Context) (string, error) {
 	token = strings.TrimSpace(strings.TrimPrefix(token, "\ufeff"))
 	switch {
 	case token == "":
-		return "", api.Invalidf("%w", ErrNoToken).WithHint("use --token TOKEN or --token-file FILE (- for standard input), or set PICCOLO_TOKEN")
+		return "", api.Invalidf("%w", ErrNoToken).
+			WithHint("use --token TOKEN or --token-file FILE (- for standard input), or set PICCOLO_TOKEN")
 	case len(token) > maxToken, strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }):
-		return "", api.Invalidf("malformed token: must be a single word of letters, digits and dots").WithHint("copy the whole token again")
+		return "", api.Invalidf("malformed token: must be a single word of letters, digits and dots").
+			WithHint("copy the whole token again")
 	}
 	return token, nil
 }
@@ -216,7 +219,8 @@ func (a *Session) Confirm(c *ucli.Context, question string) error {
 		return nil
 	}
 	if !display.IsTerminal(a.Streams.In) {
-		return api.Invalidf("%s: cannot prompt for confirmation without a terminal", c.Command.HelpName).WithHint("use --yes to confirm")
+		return api.Invalidf("%s: cannot prompt for confirmation without a terminal", c.Command.HelpName).
+			WithHint("use --yes to confirm")
 	}
 	if a.Agrees(c.Context, question) {
 		return nil
@@ -246,7 +250,8 @@ func (a *Session) Agrees(ctx context.Context, question string) bool {
 func (a *Session) TimeFlag(c *ucli.Context, name string) (at time.Time, err error) {
 	if text := c.String(name); text != "" {
 		if at, err = parseWhen(text, a.Now()); err != nil {
-			return at, api.Invalidf("flag --%s: %w", name, err).WithHint("use a value such as 10m, 2h, 3d, 2026-03-01T12:00:00Z or \"2026-03-01 12:00\"")
+			return at, api.Invalidf("flag --%s: %w", name, err).
+				WithHint("use a value such as 10m, 2h, 3d, 2026-03-01T12:00:00Z or \"2026-03-01 12:00\"")
 		}
 	}
 	return at, nil

@@ -21,7 +21,8 @@ type project struct {
 	Explicit bool
 }
 
-const ProjectHelp = "In a Compose project's directory or below it, or after `piccolo -f FILE` or `piccolo -p NAME`, uses that project."
+const ProjectHelp = "In a Compose project's directory or below it, or after `piccolo -f FILE` or `piccolo -p NAME`, " +
+	"uses that project."
 
 // ProjectFlags returns the flags that select a project. As in Docker Compose, they may precede the command. Only
 // deploy also has their short forms, because `logs -f` and `logs -p` mean something else.
@@ -31,9 +32,25 @@ func ProjectFlags(deploy bool) []ucli.Flag {
 		f, p = []string{"f"}, []string{"p"}
 	}
 	return []ucli.Flag{
-		&ucli.StringSliceFlag{Name: "file", Aliases: f, Hidden: !deploy, Usage: "Compose `FILE`; multiple files are merged in order; - for standard input"},
-		&ucli.StringFlag{Name: "project-name", Aliases: p, Hidden: !deploy, Usage: "`NAME` of the app", DefaultText: "from the file, or the directory name"},
-		&ucli.StringFlag{Name: "project-directory", Hidden: !deploy, Usage: "base `DIR` for relative paths in the file", DefaultText: "the directory of the first file"},
+		&ucli.StringSliceFlag{
+			Name:    "file",
+			Aliases: f,
+			Hidden:  !deploy,
+			Usage:   "Compose `FILE`; multiple files are merged in order; - for standard input",
+		},
+		&ucli.StringFlag{
+			Name:        "project-name",
+			Aliases:     p,
+			Hidden:      !deploy,
+			Usage:       "`NAME` of the app",
+			DefaultText: "from the file, or the directory name",
+		},
+		&ucli.StringFlag{
+			Name:        "project-directory",
+			Hidden:      !deploy,
+			Usage:       "base `DIR` for relative paths in the file",
+			DefaultText: "the directory of the first file",
+		},
 		&ucli.StringSliceFlag{Name: "env-file", Hidden: !deploy, Usage: "read variables from `FILE` instead of .env"},
 		&ucli.StringSliceFlag{Name: "profile", Hidden: !deploy, Usage: "also deploy the services in `PROFILE`"},
 	}
@@ -58,12 +75,18 @@ func LeadingFlag(args []string) (string, int) {
 // ComposeOptions returns the options that ProjectFlags and the environment select.
 func (a *Session) ComposeOptions(c *ucli.Context) compose.Options {
 	return compose.Options{
-		Files: c.StringSlice("file"), Stdin: a.Streams.In, Dir: c.String("project-directory"), ProjectName: c.String("project-name"),
-		EnvFiles: c.StringSlice("env-file"), Env: a.Environment(), Profiles: c.StringSlice("profile"),
+		Files:       c.StringSlice("file"),
+		Stdin:       a.Streams.In,
+		Dir:         c.String("project-directory"),
+		ProjectName: c.String("project-name"),
+		EnvFiles:    c.StringSlice("env-file"),
+		Env:         a.Environment(),
+		Profiles:    c.StringSlice("profile"),
 	}
 }
 
-// FindProject sets a.project. A broken project in the working directory is no error, because the arguments may not need it.
+// FindProject sets a.project. A broken project in the working directory is no error, because the arguments may not need
+// it.
 func (a *Session) FindProject(c *ucli.Context) error {
 	for _, name := range []string{"file", "project-name", "project-directory"} {
 		if c.IsSet(name) && c.String(name) == "" { // the working directory must not replace an unset variable
@@ -94,7 +117,9 @@ func (a *Session) nameDirectoryApp(c *ucli.Context, missing error) error {
 	case found.App == "":
 		return missing
 	}
-	return Classify(missing).WithHint("the Compose file in this directory defines app %s; try: %s %s", found.App, c.Command.HelpName, found.App)
+	return Classify(missing).
+		WithHint("the Compose file in this directory defines app %s; try: %s %s",
+			found.App, c.Command.HelpName, found.App)
 }
 
 // FindService resolves the name of a service without its app. The project's services and container names take
@@ -109,7 +134,8 @@ func (a *Session) FindService(ctx context.Context, conn *client.HTTP, name strin
 		}
 	}
 	if app, err = appWith(ctx, conn, name); service != "" && NotFound(err) {
-		err = api.NotFoundf("service %s of app %s is not deployed", service, a.Project.App).WithHint("run `piccolo up %s` first", service)
+		err = api.NotFoundf("service %s of app %s is not deployed", service, a.Project.App).
+			WithHint("run `piccolo up %s` first", service)
 	}
 	return app, name, err
 }

@@ -43,9 +43,11 @@ func appWith(ctx context.Context, conn *client.HTTP, service string) (string, er
 	case err != nil:
 		return "", err
 	case len(apps) == 0:
-		return "", api.NotFoundf("app or service %q not found", topology.Shorten(service)).WithHint("run `piccolo app ls` to list the apps")
+		return "", api.NotFoundf("app or service %q not found", topology.Shorten(service)).
+			WithHint("run `piccolo app ls` to list the apps")
 	case len(apps) > 1:
-		return "", api.Conflictf("apps %s each have a service named %s", strings.Join(apps, ", "), service).WithHint("specify the app, as in %s/%s", apps[0], service)
+		return "", api.Conflictf("apps %s each have a service named %s", strings.Join(apps, ", "), service).
+			WithHint("specify the app, as in %s/%s", apps[0], service)
 	}
 	return apps[0], nil
 }
@@ -82,7 +84,11 @@ func explainApp(ctx context.Context, conn *client.HTTP, word string, err error) 
 
 // ServicesOf resolves APP [SERVICE…] or [APP/]SERVICE… to an app and its services. An app takes precedence over a
 // service with the same name, and an unknown name is returned as an app. No names mean the project's app.
-func (a *Session) ServicesOf(ctx context.Context, conn *client.HTTP, names []string) (app string, services []string, err error) {
+func (a *Session) ServicesOf(
+	ctx context.Context,
+	conn *client.HTTP,
+	names []string,
+) (app string, services []string, err error) {
 	if len(names) == 0 {
 		return a.Project.App, nil, nil
 	}
@@ -99,7 +105,8 @@ func (a *Session) ServicesOf(ctx context.Context, conn *client.HTTP, names []str
 	for _, name := range names {
 		service := strings.TrimPrefix(name, app+"/")
 		if app == "" || service == "" || strings.Contains(service, "/") {
-			return "", nil, api.Invalidf("invalid service %q", topology.Shorten(name)).WithHint("use APP/SERVICE, and name services of only one app")
+			return "", nil, api.Invalidf("invalid service %q", topology.Shorten(name)).
+				WithHint("use APP/SERVICE, and name services of only one app")
 		}
 		if app == a.Project.App {
 			service = cmp.Or(a.Project.Services[service], service)
@@ -139,5 +146,6 @@ func RequireOne(found []workload.Container, word string) error {
 	for _, c := range found {
 		nodes = append(nodes, c.NodeName)
 	}
-	return api.Conflictf("container %s exists on several nodes: %s", topology.Shorten(word), strings.Join(nodes, ", ")).WithHint("select one with --node")
+	return api.Conflictf("container %s exists on several nodes: %s", topology.Shorten(word), strings.Join(nodes, ", ")).
+		WithHint("select one with --node")
 }

@@ -51,23 +51,64 @@ func Table() []Setting {
 	}
 	return []Setting{
 		{Name: "config", Usage: "configuration `FILE`", Value: config.DefaultConfigFile, Check: checkPath},
-		{Name: "data-dir", Usage: "`DIR` for the node's identity and data", Value: config.DefaultDataDir, Check: checkPath, Node: true},
-		{Name: "run-dir", Usage: "`DIR` for the local socket", Value: config.DefaultRunDir, Check: checkPath, Node: true},
-		{Name: "podman-socket", Usage: "`PATH` of Podman's socket", Value: config.DefaultPodmanSocket, Check: checkPath, Node: true},
+		{
+			Name:  "data-dir",
+			Usage: "`DIR` for the node's identity and data",
+			Value: config.DefaultDataDir,
+			Check: checkPath,
+			Node:  true,
+		},
+		{
+			Name:  "run-dir",
+			Usage: "`DIR` for the local socket",
+			Value: config.DefaultRunDir,
+			Check: checkPath,
+			Node:  true,
+		},
+		{
+			Name:  "podman-socket",
+			Usage: "`PATH` of Podman's socket",
+			Value: config.DefaultPodmanSocket,
+			Check: checkPath,
+			Node:  true,
+		},
 		port("api-port", "`PORT` of the API (TCP)", config.DefaultAPIPort),
 		port("gossip-port", "`PORT` of the gossip mesh (TCP and UDP)", config.DefaultGossipPort),
 		port("etcd-peer-port", "`PORT` for etcd traffic between masters (TCP)", config.DefaultEtcdPeerPort),
-		choice(Setting{Name: "link", Usage: "network link `PROFILE` of this node: lan, wifi, wan or auto (detected); a change takes effect when the daemon restarts", Node: true},
+		choice(Setting{Name: "link", Usage: "network link `PROFILE` of this node: lan, wifi, wan or auto (detected); " +
+			"a change takes effect when the daemon restarts", Node: true},
 			string(gossip.ProfileLAN), string(gossip.ProfileWiFi), string(gossip.ProfileWAN), config.LinkAuto),
-		choice(Setting{Name: "discovery", Usage: "mDNS discovery `MODE`, on or off: masters announce themselves, so that nodes can find a master whose address changed", Value: "on", Node: true}, "on", "off"),
-		{Name: "network", Usage: "address `RANGE` of a new cluster's network, a private /16 such as 10.9.0.0/16; by default a free range is chosen", Check: checkRange, Node: true},
+		choice(Setting{Name: "discovery", Usage: "mDNS discovery `MODE`, on or off: masters announce themselves, " +
+			"so that nodes can find a master whose address changed", Value: "on", Node: true}, "on", "off"),
+		{
+			Name: "network",
+			Usage: "address `RANGE` of a new cluster's network, a private /16 such as 10.9.0.0/16; " +
+				"by default a free range is chosen",
+			Check: checkRange,
+			Node:  true,
+		},
 		{Name: "server", Usage: "`URL` to connect to: https://HOST:7443 or unix:///PATH", Check: CheckServer},
 		{Name: "cluster", Usage: "`NAME` of the child cluster to act on", Check: topology.ValidateName},
 		choice(Setting{Name: "output", Alias: "o", Usage: "output `FORMAT`: table, wide, json, yaml", Value: "table"}, "table", "wide", "json", "yaml"),
-		choice(Setting{Name: "log-level", Usage: "log `LEVEL` of this node: debug, info, warn or error; overrides the level set in the cluster (see piccolo node log-level)", Node: true}, LogLevels()...),
+		choice(Setting{Name: "log-level", Usage: "log `LEVEL` of this node: debug, info, warn or error; " +
+			"overrides the level set in the cluster (see piccolo node log-level)", Node: true}, LogLevels()...),
 		choice(Setting{Name: "log-format", Usage: "log `FORMAT`: text or json", Value: "text", Node: true}, "text", "json"),
-		{Name: "podman-root", Usage: "`DIR` of Podman's storage", Value: "/var/lib/containers/storage", Check: checkPath, Node: true, Hidden: true},
-		{Name: "certificate-lifetime", Usage: "validity `DURATION` of the node certificates that a master signs", Value: "0s", Check: checkLifetime, Node: true, Hidden: true},
+		{
+			Name:   "podman-root",
+			Usage:  "`DIR` of Podman's storage",
+			Value:  "/var/lib/containers/storage",
+			Check:  checkPath,
+			Node:   true,
+			Hidden: true,
+		},
+		{
+			Name:   "certificate-lifetime",
+			Usage:  "validity `DURATION` of the node certificates that a master signs",
+			Value:  "0s",
+			Check:  checkLifetime,
+			Node:   true,
+			Hidden: true,
+		},
 	}
 }
 
@@ -189,11 +230,13 @@ func CheckServer(v string) error {
 	case err != nil:
 		return fmt.Errorf("invalid URL %q: use https://HOST:%d", topology.Shorten(v), config.DefaultAPIPort)
 	case u.User != nil || u.RawQuery != "" || u.Fragment != "":
-		return fmt.Errorf("a server URL must not contain a user, query or fragment: use https://HOST:%d", config.DefaultAPIPort)
+		return fmt.Errorf("a server URL must not contain a user, query or fragment: use https://HOST:%d",
+			config.DefaultAPIPort)
 	case u.Scheme == "unix" && u.Host == "" && filepath.IsAbs(u.Path):
 		return nil
 	case u.Scheme != "https" || u.Hostname() == "" || strings.Trim(u.Path, "/") != "":
-		return fmt.Errorf("invalid server %q: use https://HOST:%d or unix:///PATH", topology.Shorten(v), config.DefaultAPIPort)
+		return fmt.Errorf("invalid server %q: use https://HOST:%d or unix:///PATH",
+			topology.Shorten(v), config.DefaultAPIPort)
 	case u.Port() != "":
 		return CheckPort(u.Port())
 	}
