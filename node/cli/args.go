@@ -90,7 +90,8 @@ type walk struct {
 func (w *walk) readArg(rest []string) ([]string, error) {
 	arg := rest[0]
 	switch {
-	case len(w.words) > 1 && slices.Contains([]string{"exec", "app run"}, strings.Join(w.names, " ")): // everything after CONTAINER PROGRAM is passed to the program
+	case len(w.words) > 1 && slices.Contains([]string{"exec", "app run"}, strings.Join(w.names, " ")):
+		// Everything after CONTAINER PROGRAM is passed to the program.
 		w.words = append(w.words, rest...)
 		return nil, nil
 	case arg == "--":
@@ -105,7 +106,8 @@ func (w *walk) readArg(rest []string) ([]string, error) {
 			return rest[n:], nil
 		}
 		return w.readFlag(rest)
-	case arg == "run" && len(w.names) == 0 && !w.onlyGlobalFlags(rest[1:]): // the daemon has no arguments or flags of its own
+	case arg == "run" && len(w.names) == 0 && !w.onlyGlobalFlags(rest[1:]):
+		// The daemon has no arguments or flags of its own.
 		return append([]string{"app", "run", "--" + containercmd.ShortRunFlag}, rest[1:]...), nil
 	case len(w.commands) == 0:
 		w.words = append(w.words, arg)
@@ -117,25 +119,31 @@ func (w *walk) readArg(rest []string) ([]string, error) {
 	}
 	i := slices.IndexFunc(w.commands, func(c *ucli.Command) bool { return c.HasName(arg) })
 	if i < 0 && w.takesPath(arg) {
-		w.commands, w.words = nil, append(w.words, arg)
+		w.commands = nil
+		w.words = append(w.words, arg)
 		return rest[1:], nil
 	}
 	if i < 0 {
 		return nil, w.unknownCommand(rest)
 	}
-	c, rest := w.commands[i], rest[1:]
+	c := w.commands[i]
+	rest = rest[1:]
 	// A subcommand would silently ignore its parent's flags, even --dry-run, so parse them again as its own.
 	if parent := len(w.scopes) - 1; parent > 0 {
 		rest = append(w.flags[parent], rest...)
-		w.scopes[parent], w.flags[parent] = nil, nil
+		w.scopes[parent] = nil
+		w.flags[parent] = nil
 	}
 	if len(c.Subcommands) == 0 {
-		rest, w.leading = append(w.leading, rest...), nil
+		rest = append(w.leading, rest...)
+		w.leading = nil
 	}
-	w.commands, w.args = c.Subcommands, strings.Fields(c.ArgsUsage)
+	w.commands = c.Subcommands
+	w.args = strings.Fields(c.ArgsUsage)
 	w.scopes = append(w.scopes, withHelp(c.Flags))
 	w.flags = append(w.flags, nil)
-	w.path, w.names = append(w.path, arg), append(w.names, c.Name)
+	w.path = append(w.path, arg)
+	w.names = append(w.names, c.Name)
 	return rest, nil
 }
 
@@ -155,7 +163,8 @@ func (w *walk) onlyGlobalFlags(args []string) bool {
 // has both an argument and subcommands.
 func (w *walk) takesPath(word string) bool {
 	_, err := os.Stat(word)
-	return slices.Equal(w.names, []string{"upgrade"}) && (err == nil || strings.ContainsAny(word, "./") || word == "dist")
+	looksLikePath := err == nil || strings.ContainsAny(word, "./") || word == "dist"
+	return slices.Equal(w.names, []string{"upgrade"}) && looksLikePath
 }
 
 func (w *walk) readFlag(rest []string) ([]string, error) {
@@ -212,7 +221,8 @@ func (w *walk) unglue(arg string) []string {
 
 // global returns the value of a global flag.
 func (w *walk) global(name string) (string, bool) {
-	value, found := "", false
+	value := ""
+	found := false
 	for i := 0; i < len(w.flags[0]); i++ {
 		typed, v, hasValue := strings.Cut(strings.TrimLeft(w.flags[0][i], "-"), "=")
 		_, flag := w.lookup(typed)
@@ -224,7 +234,8 @@ func (w *walk) global(name string) (string, bool) {
 			v = w.flags[0][i]
 		}
 		if slices.Contains(flag.Names(), name) {
-			value, found = v, true
+			value = v
+			found = true
 		}
 	}
 	return value, found
@@ -260,7 +271,9 @@ func (w *walk) unknownFlag(arg, name string) error {
 }
 
 func (w *walk) unknownCommand(rest []string) error {
-	word, known, never := rest[0], []string{}, []string{}
+	word := rest[0]
+	known := []string{}
+	never := []string{}
 	for _, c := range w.commands {
 		if destructive(c) {
 			never = append(never, c.Names()...)

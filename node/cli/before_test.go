@@ -14,10 +14,10 @@ import (
 func TestBefore(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC)
-	if got := display.Before(now.Add(-3*time.Hour), now); got != "3h ago" {
+	if got := display.AgoInPast(now.Add(-3*time.Hour), now); got != "3h ago" {
 		t.Error(got)
 	}
-	if got := display.Before(now.Add(3*time.Hour), now); !strings.Contains(got, "2026-11-20 ") || !strings.HasSuffix(got, "(this node's clock is behind)") {
+	if got := display.AgoInPast(now.Add(3*time.Hour), now); !strings.Contains(got, "2026-11-20 ") || !strings.HasSuffix(got, "(this node's clock is behind)") {
 		t.Error(got)
 	}
 	var printed bytes.Buffer

@@ -14,15 +14,63 @@ import (
 // commands returns all commands in the order of the command reference.
 func (a *app) commands() []kit.Command {
 	list := slices.Concat(
-		[]kit.Command{a.board.InstallCommand(), a.board.InitCommand(), a.board.JoinCommand(), a.board.CardCommand(), a.board.DiscoverCommand()}, a.board.DaemonCommands(),
-		[]kit.Command{a.board.LeaveCommand(), a.board.ResetCommand(), a.board.CheckCommand(), a.cluster.StatusCommand(), a.cluster.UiCommand(), a.apps.DeployCommand(), a.apps.ConvertCommand()},
-		a.apps.AppCommands(), a.apps.AppChangeCommands(), []kit.Command{a.containers.AppRunCommand(), a.apps.AppFetchCommand()}, a.apps.FileCommands(), a.images.ImageCommands(),
-		a.cluster.NetworkCommands(), a.cluster.AddressCommands(), a.cluster.NodeCommands(), a.cluster.NodeLifecycleCommands(),
-		a.apps.AppUpdateCommands(), []kit.Command{a.board.ReplaceCommand()},
-		[]kit.Command{a.containers.PsCommand(), a.containers.TopCommand(), a.containers.HealthCommand(), a.containers.LogsCommand(), a.containers.ExecCommand(), a.cluster.EventsCommand()},
-		placeOf("forecast"), a.cluster.AlertCommands(), placeOf("user"), placeOf("key"), a.cluster.AuditCommands(), a.cluster.TokenCommands(), a.cluster.TopologyCommands(),
-		a.cluster.ClusterCommands(), placeOf("upgrade"), []kit.Command{a.board.RecoverCommand()}, a.board.BackupCommands(),
-		[]kit.Command{a.LoginCommand()}, a.ContextCommands(), []kit.Command{a.board.VersionCommand(), a.completionCommand()}, a.apps.ShortCommands(),
+		[]kit.Command{
+			a.board.InstallCommand(),
+			a.board.InitCommand(),
+			a.board.JoinCommand(),
+			a.board.CardCommand(),
+			a.board.DiscoverCommand(),
+		},
+		a.board.DaemonCommands(),
+		[]kit.Command{
+			a.board.LeaveCommand(),
+			a.board.ResetCommand(),
+			a.board.CheckCommand(),
+			a.cluster.StatusCommand(),
+			a.cluster.UICommand(),
+			a.apps.DeployCommand(),
+			a.apps.ConvertCommand(),
+		},
+		a.apps.AppCommands(),
+		a.apps.AppChangeCommands(),
+		[]kit.Command{
+			a.containers.AppRunCommand(),
+			a.apps.AppFetchCommand(),
+		},
+		a.apps.FileCommands(),
+		a.images.ImageCommands(),
+		a.cluster.NetworkCommands(),
+		a.cluster.AddressCommands(),
+		a.cluster.NodeCommands(),
+		a.cluster.NodeLifecycleCommands(),
+		a.apps.AppUpdateCommands(),
+		[]kit.Command{a.board.ReplaceCommand()},
+		[]kit.Command{
+			a.containers.PsCommand(),
+			a.containers.TopCommand(),
+			a.containers.HealthCommand(),
+			a.containers.LogsCommand(),
+			a.containers.ExecCommand(),
+			a.cluster.EventsCommand(),
+		},
+		placeOf("forecast"),
+		a.cluster.AlertCommands(),
+		placeOf("user"),
+		placeOf("key"),
+		a.cluster.AuditCommands(),
+		a.cluster.TokenCommands(),
+		a.cluster.TopologyCommands(),
+		a.cluster.ClusterCommands(),
+		placeOf("upgrade"),
+		[]kit.Command{a.board.RecoverCommand()},
+		a.board.BackupCommands(),
+		[]kit.Command{a.LoginCommand()},
+		a.ContextCommands(),
+		[]kit.Command{
+			a.board.VersionCommand(),
+			a.completionCommand(),
+		},
+		a.apps.ShortCommands(),
 	)
 	for _, c := range a.features {
 		list = append(list, adapter.Adapt(a.Session, c))
@@ -48,12 +96,17 @@ func (a *app) mount(root *ucli.Command, cmd kit.Command) {
 	if cmd.Examples == nil {
 		cmd.Examples = []string{strings.TrimSpace("piccolo " + cmd.Path + " " + cmd.Args)}
 	}
-	c.Usage, c.ArgsUsage, c.Description = cmd.Usage, cmp.Or(cmd.Synopsis, cmd.Args), "Examples:\n  "+strings.Join(cmd.Examples, "\n  ")
+	c.Usage = cmd.Usage
+	c.ArgsUsage = cmp.Or(cmd.Synopsis, cmd.Args)
+	c.Description = "Examples:\n  " + strings.Join(cmd.Examples, "\n  ")
 	if cmd.Help != "" {
 		c.Description = cmd.Help + "\n\n" + c.Description
 	}
 	c.Aliases = strings.Fields(map[string]string{"ls": "list", "rm": "remove"}[c.Name] + " " + cmd.Alias)
-	c.Category, c.Hidden, c.Flags, c.Action = cmd.Category, cmd.Hidden, cmd.Flags, cmd.Local
+	c.Category = cmd.Category
+	c.Hidden = cmd.Hidden
+	c.Flags = cmd.Flags
+	c.Action = cmd.Local
 	c.CustomHelpTemplate = helpTemplate(cmd.Path)
 	switch names := strings.Fields(cmd.Args); {
 	case cmd.Run != nil:
@@ -66,7 +119,8 @@ func (a *app) mount(root *ucli.Command, cmd kit.Command) {
 			return cmd.Local(c)
 		}
 	}
-	if act := c.Action; cmd.Project {
+	if cmd.Project {
+		act := c.Action
 		c.Flags = slices.Concat(c.Flags, kit.ProjectFlags(false))
 		c.Description = strings.Replace(c.Description, "\nExamples:", kit.ProjectHelp+"\n\nExamples:", 1)
 		c.Action = func(c *ucli.Context) error {

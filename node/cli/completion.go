@@ -119,13 +119,14 @@ func (a *app) completionCommand() kit.Command {
 func (a *app) complete(ctx context.Context, program *ucli.App, typed []string) {
 	cur := ""
 	if n := len(typed); n > 0 && (typed[n-1] == "" || typed[n-1][0] == '-') {
-		cur, typed = typed[n-1], typed[:n-1]
+		cur = typed[n-1]
+		typed = typed[:n-1]
 	}
 	w := newWalk(program)
 	for rest := typed; len(rest) > 0; {
-		if f := w.waiting(rest); f != nil {
+		if f := w.flagAwaitingValue(rest); f != nil {
 			if name := f.Names()[0]; name == "app" {
-				a.offer(a.known(ctx, w, appNames))
+				a.offer(a.fetchCandidates(ctx, w, appNames))
 			} else {
 				a.offer(valuesOf(name))
 			}
@@ -165,8 +166,8 @@ func (a *app) offer(found []string) {
 	}
 }
 
-// waiting returns the flag named by the last word if that flag still needs a value.
-func (w *walk) waiting(rest []string) ucli.Flag {
+// flagAwaitingValue returns the flag named by the last word if that flag still needs a value.
+func (w *walk) flagAwaitingValue(rest []string) ucli.Flag {
 	if len(rest) != 1 || len(rest[0]) < 2 || rest[0][0] != '-' || strings.Contains(rest[0], "=") {
 		return nil
 	}
@@ -193,7 +194,8 @@ func (w *walk) visibleFlags() []string {
 // valuesOf returns the completion candidates for the value of a flag.
 func valuesOf(flag string) []string {
 	switch flag {
-	case "config", "data-dir", "run-dir", "podman-socket", "podman-root", "file", "f", "token-file", "env-file", "project-directory":
+	case "config", "data-dir", "run-dir", "podman-socket", "podman-root",
+		"file", "f", "token-file", "env-file", "project-directory":
 		return []string{filesWanted}
 	case "role":
 		return []string{string(topology.RoleSub), string(topology.RoleMaster)}
@@ -210,15 +212,16 @@ func valuesOf(flag string) []string {
 
 // argumentsOf returns the completion candidates for the command's next argument.
 func (a *app) argumentsOf(ctx context.Context, w *walk) []string {
-	path, name := strings.Join(w.names, " "), ""
+	path := strings.Join(w.names, " ")
+	name := ""
 	if at := len(w.words); at < len(w.args) {
 		name = strings.Trim(w.args[at], "[]")
 	}
 	switch {
 	case name == "NODE":
-		return a.known(ctx, w, nodeNames)
+		return a.fetchCandidates(ctx, w, nodeNames)
 	case strings.HasPrefix(name, "APP") && path != "cluster app rm":
-		return a.known(ctx, w, appNames)
+		return a.fetchCandidates(ctx, w, appNames)
 	case strings.HasPrefix(name, "FILE"), path == "deploy":
 		return []string{filesWanted}
 	case name == "LEVEL":
@@ -228,9 +231,9 @@ func (a *app) argumentsOf(ctx context.Context, w *walk) []string {
 	}
 	switch path {
 	case "network show":
-		return a.known(ctx, w, networkNames)
+		return a.fetchCandidates(ctx, w, networkNames)
 	case "secret create", "secret rm", "config create", "config rm", "config show":
-		return a.known(ctx, w, fileNames(workload.FileKind(w.names[0])))
+		return a.fetchCandidates(ctx, w, fileNames(workload.FileKind(w.names[0])))
 	case "context use", "context rm":
 		cs, _ := a.ReadContexts() // empty on error
 		var names []string
@@ -250,7 +253,7 @@ func (a *app) servicesOfApp(ctx context.Context, w *walk) []string {
 	if command != "restart" && command != "scale" {
 		return nil
 	}
-	return a.known(ctx, w, func(ctx context.Context, conn *client.HTTP) (names []string, err error) {
+	return a.fetchCandidates(ctx, w, func(ctx context.Context, conn *client.HTTP) (names []string, err error) {
 		d, err := conn.App(ctx, w.words[0])
 		for _, s := range d.Value.Services {
 			name := s.Name
@@ -268,8 +271,8 @@ const completionTimeout = time.Second
 // offered matches the names that are safe to pass to a shell.
 var offered = lean.Regexp(`^[a-zA-Z0-9][a-zA-Z0-9._/-]*=?$`)
 
-// known fetches completion candidates from the cluster.
-func (a *app) known(
+// fetchCandidates fetches completion candidates from the cluster.
+func (a *app) fetchCandidates(
 	ctx context.Context,
 	w *walk,
 	request func(context.Context, *client.HTTP) ([]string, error),

@@ -62,7 +62,7 @@ func TestExecAvoidsOutgoingContainers(t *testing.T) {
 		list = append(list, workload.Container{Name: id, Labels: map[string]string{workload.LabelInstance: id}})
 	}
 	states := []workload.InstanceStatus{{ID: "stopping", State: workload.StateStopping}, {ID: "new", State: workload.StateRunning}}
-	if got := containercmd.Staying(list, states); len(got) != 1 || got[0].Name != "new" || len(containercmd.Staying(list, nil)) != len(list) {
-		t.Errorf("got %v, and %v without states", got, containercmd.Staying(list, nil))
+	if got := containercmd.WithoutOutgoing(list, states); len(got) != 1 || got[0].Name != "new" || len(containercmd.WithoutOutgoing(list, nil)) != len(list) {
+		t.Errorf("got %v, and %v without states", got, containercmd.WithoutOutgoing(list, nil))
 	}
 }

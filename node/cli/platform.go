@@ -9,7 +9,10 @@ import (
 
 // needsLinux returns an error if command operates on the local node and system is not Linux.
 func needsLinux(system, command string) error {
-	ofNodes := []string{"init", "join", "run", "guard", "tunnel", "leave", "reset", "check", "recover", "backup restore", "upgrade board", "upgrade-begin", "upgrade-watch"}
+	ofNodes := []string{
+		"init", "join", "run", "guard", "tunnel", "leave", "reset", "check", "recover",
+		"backup restore", "upgrade board", "upgrade-begin", "upgrade-watch",
+	}
 	if system == "linux" || !slices.Contains(ofNodes, strings.TrimPrefix(command, "piccolo ")) {
 		return nil
 	}

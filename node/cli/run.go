@@ -160,11 +160,12 @@ func (a *app) resolve(c *ucli.Context) error {
 	}
 	daemon := c.Command.HelpName == "piccolo run"
 	a.board.Starting.Store(daemon)
-	dot := c.Command.HelpName == "piccolo topology show" && c.String("output") == kit.FormatDot // the only command with graph output
+	// The only command with graph output.
+	dot := c.Command.HelpName == "piccolo topology show" && c.String("output") == kit.FormatDot
 	s, err := settings.Resolve(func(name string) (string, bool) {
 		return c.String(name), c.IsSet(name) && !(dot && name == "output")
 	}, a.Env.Lookup)
-	if err != nil && tolerant(c) {
+	if err != nil && needsNoSettings(c) {
 		// These commands must work even if the configuration is invalid.
 		a.Settings = settings.Values{"output": c.String("output")}
 		return nil
@@ -187,7 +188,10 @@ func (a *app) resolve(c *ucli.Context) error {
 	if c.IsSet("cluster") && c.String("cluster") == "" {
 		return api.Invalidf("flag --cluster is empty").WithHint("omit the flag to use the current cluster")
 	}
-	if own := []string{"join", "leave", "reset", "check", "recover", "login", "backup restore", "upgrade board", "upgrade ssh"}; s["cluster"] != "" && slices.Contains(own, strings.TrimPrefix(c.Command.HelpName, "piccolo ")) {
+	localCommands := []string{
+		"join", "leave", "reset", "check", "recover", "login", "backup restore", "upgrade board", "upgrade ssh",
+	}
+	if s["cluster"] != "" && slices.Contains(localCommands, strings.TrimPrefix(c.Command.HelpName, "piccolo ")) {
 		return api.Invalidf("%s acts on this machine and cannot be used with --cluster", c.Command.HelpName).
 			WithHint("run it on a node of cluster %s", s["cluster"])
 	}
@@ -195,9 +199,10 @@ func (a *app) resolve(c *ucli.Context) error {
 	return nil
 }
 
-// tolerant reports whether the command needs no settings.
-func tolerant(c *ucli.Context) bool {
-	return slices.Contains([]string{"version", "completion", "guard", "read-upload", "upgrade-begin", "upgrade-watch"}, c.Command.Name)
+// needsNoSettings reports whether the command needs no settings.
+func needsNoSettings(c *ucli.Context) bool {
+	names := []string{"version", "completion", "guard", "read-upload", "upgrade-begin", "upgrade-watch"}
+	return slices.Contains(names, c.Command.Name)
 }
 
 func usageError(c *ucli.Context, err error, _ bool) error {

@@ -23,7 +23,9 @@ import (
 
 func Adapt(a *kit.Session, from op.Command) kit.Command {
 	cmd := kit.Command{Path: from.Path, Args: from.Args, Usage: from.Usage, Help: from.Help, Examples: from.Examples}
-	cmd.Synopsis, cmd.Alias, cmd.Project = from.Synopsis, from.Alias, from.Project
+	cmd.Synopsis = from.Synopsis
+	cmd.Alias = from.Alias
+	cmd.Project = from.Project
 	if from.Action.Run == nil {
 		return cmd
 	}
@@ -52,7 +54,8 @@ func Adapt(a *kit.Session, from op.Command) kit.Command {
 			server = staleReader{a, c, conn}
 		}
 		steps := &kit.StepPrinter{Session: a}
-		out, err := from.Action.Run(op.WithProgress(op.WithTerminal(c.Context, TerminalOf(a, c, conn)), steps.Show), server, request)
+		ctx := op.WithProgress(op.WithTerminal(c.Context, TerminalOf(a, c, conn)), steps.Show)
+		out, err := from.Action.Run(ctx, server, request)
 		steps.Show(op.Progress{})
 		if err != nil || out.Quiet {
 			return err
@@ -68,6 +71,7 @@ func Adapt(a *kit.Session, from op.Command) kit.Command {
 	return cmd
 }
 
+// TerminalOf returns the terminal through which a feature's action interacts with the user.
 func TerminalOf(a *kit.Session, c *ucli.Context, conn *client.HTTP) op.Terminal {
 	return op.Terminal{
 		In:            a.Streams.In,
@@ -85,11 +89,8 @@ func TerminalOf(a *kit.Session, c *ucli.Context, conn *client.HTTP) op.Terminal 
 			return app + "/" + service, err
 		},
 		Upload: func(path, digest string, size int64) error {
-			p, blob := &imagecmd.Pusher{
-				Session: a,
-				Conn:    conn,
-				Pause:   imagecmd.SendPause,
-			}, workload.Blob{Digest: digest, Size: size}
+			p := &imagecmd.Pusher{Session: a, Conn: conn, Pause: imagecmd.SendPause}
+			blob := workload.Blob{Digest: digest, Size: size}
 			_, err := p.SendBlobs(c.Context, archive.Image{Blobs: []archive.Blob{{Blob: blob, Path: path}}})
 			return err
 		},
@@ -122,15 +123,18 @@ func readArgument(args []string, field reflect.Value) error {
 	return err
 }
 
+// FlagName returns the name of the flag for a field of a request.
 func FlagName(f reflect.StructField) string {
 	return cmp.Or(f.Tag.Get("flag"), strings.ToLower(f.Name))
 }
 
 // FlagOf returns the flag for a field. It panics if the field's type or default is not supported.
 func FlagOf(f reflect.StructField) ucli.Flag {
-	name, value := FlagName(f), f.Tag.Get("default")
+	name := FlagName(f)
+	value := f.Tag.Get("default")
 	usage := strings.NewReplacer("{", "`", "}", "`").Replace(f.Tag.Get("help")) // struct tags cannot contain backquotes
-	short, unset := strings.Fields(f.Tag.Get("short")), f.Tag.Get("unset")
+	short := strings.Fields(f.Tag.Get("short"))
+	unset := f.Tag.Get("unset")
 	t := f.Type
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -193,9 +197,10 @@ func (r staleReader) Do(ctx context.Context, method, path string, in, out any) (
 	if method != http.MethodGet {
 		return r.conn.Do(ctx, method, path, in, out)
 	}
-	answer, err := kit.ReadState(r.a, r.c, r.conn, func(conn *client.HTTP, _ context.Context) (answer client.Answer[op.None], err error) {
+	request := func(conn *client.HTTP, _ context.Context) (answer client.Answer[op.None], err error) {
 		answer.AsOf, err = conn.Do(ctx, method, path, in, out)
 		return answer, err
-	})
+	}
+	answer, err := kit.ReadState(r.a, r.c, r.conn, request)
 	return answer.AsOf, err
 }

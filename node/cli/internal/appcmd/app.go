@@ -19,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
+// AppCommands returns the commands that list and show apps.
 func (a *Commands) AppCommands() []kit.Command {
 	return []kit.Command{{
 		Path:  "app",
@@ -92,7 +93,7 @@ func (a *Commands) AppChangeCommands() []kit.Command {
 			"A stopped app stays stopped. APP is optional if only one app has a service with that name.",
 		Examples: []string{"piccolo app scale shop/web=3", "piccolo app scale shop web=3 worker=0"},
 		Flags:    []ucli.Flag{detachFlag()},
-		Run:      a.appChange(a.scaleApp, a.unchanged),
+		Run:      a.appChange(a.scaleApp, a.printUnchanged),
 	}, {
 		Path:     "app rollback",
 		Args:     "APP [REVISION]",
@@ -135,7 +136,7 @@ func (a *Commands) AppChangeCommands() []kit.Command {
 			} else if c.Bool("all") {
 				return a.Request(c, nil, a.restartAll)
 			}
-			return a.Request(c, []string{"APP", "[SERVICE…]"}, a.appChange(a.restartApp, a.unchanged))
+			return a.Request(c, []string{"APP", "[SERVICE…]"}, a.appChange(a.restartApp, a.printUnchanged))
 		},
 	}, {
 		Path:     "app stop",
@@ -176,7 +177,9 @@ func (a *Commands) AppChangeCommands() []kit.Command {
 
 func (a *Commands) removeApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
 	if display.IsTerminal(a.Streams.In) && kit.HasApp(c.Context, conn, arg[0]) { // scripts have never needed --yes
-		if err := a.Confirm(c, "Remove app "+display.Sanitize(arg[0])+" with its revisions and uploaded files? Its volumes are kept."); err != nil {
+		question := "Remove app " + display.Sanitize(arg[0]) + " with its revisions and uploaded files? " +
+			"Its volumes are kept."
+		if err := a.Confirm(c, question); err != nil {
 			return err
 		}
 	}
@@ -194,7 +197,14 @@ func (a *Commands) listApps(c *ucli.Context, conn *client.HTTP, _ []string) erro
 		2: func(state string) display.Color { return appColor(workload.AppState(state)) },
 	}
 	for _, s := range answer.Value {
-		g.Add(s.Name, strconv.Itoa(s.Revision), s.Word(), servicesCell(s), display.Age(s.CreatedAt, a.Now()), clipText(s.Reason, 80))
+		g.Add(
+			s.Name,
+			strconv.Itoa(s.Revision),
+			s.Word(),
+			servicesCell(s),
+			display.Age(s.CreatedAt, a.Now()),
+			clipText(s.Reason, 80),
+		)
 	}
 	return a.PrintTable(answer.Value, g, "No apps found. Run `piccolo deploy` to deploy a Compose file.")
 }
@@ -234,8 +244,10 @@ func detachFlag() ucli.Flag {
 }
 
 func (a *Commands) appPage(w io.Writer, d api.AppDetail) {
+	name := a.Paint(display.Bold, display.Sanitize(d.Name))
+	state := a.Paint(appColor(workload.AppState(d.Word())), d.Word())
 	fmt.Fprintf(w, "%s  %s, revision %d by %s, %s\n",
-		a.Paint(display.Bold, display.Sanitize(d.Name)), a.Paint(appColor(workload.AppState(d.Word())), d.Word()), d.Revision, display.Sanitize(d.By), display.Ago(d.CreatedAt, a.Now()))
+		name, state, d.Revision, display.Sanitize(d.By), display.Ago(d.CreatedAt, a.Now()))
 	if d.Source != "" {
 		fmt.Fprintf(w, "  follows %s\n", display.Sanitize(d.Source))
 	}
@@ -290,7 +302,7 @@ func (a *Commands) appChange(change kit.Query[api.Deployment], unchanged noChang
 		case d.Node != "":
 			return a.changedLocally(d)
 		}
-		return a.changed(c, conn, d, unchanged)
+		return a.followChange(c, conn, d, unchanged)
 	}
 }
 
@@ -298,13 +310,15 @@ func (a *Commands) scaleApp(c *ucli.Context, conn *client.HTTP, arg []string) (a
 	if len(arg) == 0 {
 		arg = []string{a.Project.App} // scaleArgs reports what is missing
 	}
-	app, numbers := arg[0], arg[1:]
+	app := arg[0]
+	numbers := arg[1:]
 	service, _, noApp := strings.Cut(app, "=")
 	if noApp {
 		numbers = arg
 	}
 	if owner, _, qualified := strings.Cut(service, "/"); qualified && noApp {
-		app, noApp = owner, false
+		app = owner
+		noApp = false
 	}
 	for i := range numbers {
 		numbers[i] = strings.TrimPrefix(numbers[i], app+"/")
@@ -329,7 +343,7 @@ func (a *Commands) scaleApp(c *ucli.Context, conn *client.HTTP, arg []string) (a
 // rollBack runs `app rollback`. As for `down`, a script must name the app or select the project, so that an unset
 // variable cannot roll back the app of the working directory.
 func (a *Commands) rollBack(c *ucli.Context, conn *client.HTTP, arg []string) error {
-	apply := a.appChange(a.rollBackApp, a.unchanged)
+	apply := a.appChange(a.rollBackApp, a.printUnchanged)
 	switch {
 	case c.Bool("dry-run"):
 		return a.withProjectApp(1, kit.ShowPage(a.Session, rollbackDiff, a.diffPage))(c, conn, arg)
@@ -350,7 +364,8 @@ func (a *Commands) rollBackApp(c *ucli.Context, conn *client.HTTP, arg []string)
 	if !c.Bool("with-data") {
 		return conn.RollBack(c.Context, arg[0], revision)
 	}
-	if err := a.Confirm(c, "Replace the data of "+display.Sanitize(arg[0])+" with its state before the update?"); err != nil {
+	question := "Replace the data of " + display.Sanitize(arg[0]) + " with its state before the update?"
+	if err := a.Confirm(c, question); err != nil {
 		return api.Deployment{}, err
 	}
 	shown := &kit.StepPrinter{Session: a.Session}

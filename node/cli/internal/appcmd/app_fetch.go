@@ -24,6 +24,7 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
+// AppFetchCommand returns `piccolo app fetch`.
 func (a *Commands) AppFetchCommand() kit.Command {
 	return kit.Command{
 		Path:  "app fetch",

@@ -144,7 +144,8 @@ func (a *Commands) historyPage(w io.Writer, revisions []workload.App) {
 			}
 		}
 		back := 1 + max(0, slices.IndexFunc(revisions[i+1:], func(a workload.App) bool { return !a.Failed }))
-		if i+back < len(revisions) && revisions[i+back].Revision == r.Revision-back { // earlier revisions may have been deleted
+		// Earlier revisions may have been deleted.
+		if i+back < len(revisions) && revisions[i+back].Revision == r.Revision-back {
 			for _, c := range compose.Summary(revisions[i+back], r) {
 				key := strings.TrimPrefix(c.Key, "services.")
 				if c.Content != "" {
@@ -153,9 +154,13 @@ func (a *Commands) historyPage(w io.Writer, revisions []workload.App) {
 				keys = append(keys, key)
 			}
 		}
-		reason, list, changes := r.Reason, strings.Join(images, ", "), strings.Join(keys, ", ")
+		reason := r.Reason
+		list := strings.Join(images, ", ")
+		changes := strings.Join(keys, ", ")
 		if !a.Wide() {
-			reason, list, changes = clipText(reason, 40), clipText(list, 40), clipText(changes, 60)
+			reason = clipText(reason, 40)
+			list = clipText(list, 40)
+			changes = clipText(changes, 60)
 		}
 		if r.Failed {
 			reason += " (failed)"

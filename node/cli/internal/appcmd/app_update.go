@@ -20,6 +20,7 @@ import (
 	imageupdate "piccolo.io/piccolo/node/feature/rules/update"
 )
 
+// AppUpdateCommands returns the commands that find and apply newer images.
 func (a *Commands) AppUpdateCommands() []kit.Command {
 	return []kit.Command{{
 		Path:  "app outdated",
@@ -143,7 +144,7 @@ func (a *Commands) updateApp(c *ucli.Context, conn *client.HTTP, arg []string) e
 	if !d.Changed {
 		d.Notes = nil // they only repeat that nothing has changed
 	}
-	return a.changed(c, conn, d, a.unchanged)
+	return a.followChange(c, conn, d, a.printUnchanged)
 }
 
 // updateAll continues after an app has failed, because one bad image must not keep the other apps outdated.

@@ -45,7 +45,8 @@ func (a *Commands) deployToChildren(c *ucli.Context, conn *client.HTTP, files []
 	app := workload.ClusterApp{App: read.App, Selector: selector}
 	for _, f := range read.Files {
 		if !f.Own {
-			return api.Invalidf("%s %s has an explicit name in the Compose file and could overwrite an existing one in the child clusters", f.Kind, f.Name).
+			return api.Invalidf("%s %s has an explicit name in the Compose file "+
+				"and could overwrite an existing one in the child clusters", f.Kind, f.Name).
 				WithHint("remove its `name:`, or create it in each cluster with `piccolo --cluster NAME %s create`",
 					f.Kind)
 		}
@@ -61,7 +62,8 @@ func (a *Commands) deployToChildren(c *ucli.Context, conn *client.HTTP, files []
 	}
 	for _, old := range before {
 		for _, was := range old.Clusters {
-			if old.Name == st.Name && !slices.ContainsFunc(st.Clusters, func(c workload.ClusterAppState) bool { return c.Cluster == was.Cluster }) {
+			sameCluster := func(c workload.ClusterAppState) bool { return c.Cluster == was.Cluster }
+			if old.Name == st.Name && !slices.ContainsFunc(st.Clusters, sameCluster) {
 				a.remarks.warn("cluster " + was.Cluster + " no longer matches and will remove the app; " +
 					"its volumes are kept")
 			}

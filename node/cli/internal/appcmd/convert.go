@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/workload/kube"
 )
 
+// ConvertCommand returns `piccolo convert`.
 func (a *Commands) ConvertCommand() kit.Command {
 	return kit.Command{
 		Path:  "convert",
@@ -103,7 +104,8 @@ func (a *Commands) readManifests(names []string) (files []kube.File, err error) 
 					return err
 				case hidden && d.IsDir():
 					return fs.SkipDir
-				case hidden, d.IsDir(), !slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(path))):
+				case hidden, d.IsDir(),
+					!slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(path))):
 					return nil
 				}
 				return open(filepath.Join(name, path))

@@ -25,6 +25,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// DeployCommand returns `piccolo deploy`.
 func (a *Commands) DeployCommand() kit.Command {
 	return kit.Command{
 		Path:     "deploy",
@@ -139,7 +140,7 @@ func (a *Commands) deploy(c *ucli.Context, conn *client.HTTP, files []string) er
 		}
 		a.remarks.note(deploy.LooseNote(image))
 	}
-	return a.changed(c, conn, d, a.unchanged)
+	return a.followChange(c, conn, d, a.printUnchanged)
 }
 
 // noteSkippedSteps notes the steps of a deploy that a dry run skips.
@@ -232,9 +233,9 @@ func (a *Commands) readCompose(c *ucli.Context, conn *client.HTTP, files []strin
 // noChange prints the result of a request that changed nothing.
 type noChange func(api.Deployment, api.AppDetail) error
 
-// changed prints the result of a change. Unless --detach is set, it first waits for the app to settle.
+// followChange prints the result of a change. Unless --detach is set, it first waits for the app to settle.
 // unchanged prints the result if nothing has changed and there is nothing to wait for.
-func (a *Commands) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment, unchanged noChange) error {
+func (a *Commands) followChange(c *ucli.Context, conn *client.HTTP, d api.Deployment, unchanged noChange) error {
 	a.warnings(deploy.Without(d.Notes, deploy.Notes(d.Findings, "")))
 	if c.Bool("detach") && !c.Bool("wait") {
 		var now api.AppDetail
@@ -301,8 +302,8 @@ func (a *Commands) networkWarnings(st workload.AppStatus) {
 	}
 }
 
-// unchanged prints the status of an app after a request that changed nothing.
-func (a *Commands) unchanged(d api.Deployment, now api.AppDetail) error {
+// printUnchanged prints the status of an app after a request that changed nothing.
+func (a *Commands) printUnchanged(d api.Deployment, now api.AppDetail) error {
 	st := now.AppStatus
 	err := a.Print(st, func(w io.Writer) {
 		switch st.State {
@@ -330,7 +331,7 @@ func (a *Commands) unchanged(d api.Deployment, now api.AppDetail) error {
 // alreadyStarted is unchanged for `app start`, which did not ask for the update that was rolled back.
 func (a *Commands) alreadyStarted(d api.Deployment, now api.AppDetail) error {
 	if now.State != workload.AppRolledBack {
-		return a.unchanged(d, now)
+		return a.printUnchanged(d, now)
 	}
 	return a.PrintLine(now.AppStatus, "App %s is already running: revision %d.\n", display.Sanitize(d.App), now.Running)
 }
@@ -341,9 +342,10 @@ func stoppedLine(w io.Writer, app string, revision int) {
 }
 
 func (a *Commands) settledLine(w io.Writer, st workload.AppStatus) {
-	good, wanted := 0, 0
+	var good, wanted int
 	for _, s := range st.Services {
-		good, wanted = good+s.Good, wanted+s.Wanted
+		good += s.Good
+		wanted += s.Wanted
 	}
 	switch st.State {
 	case workload.AppRunning:

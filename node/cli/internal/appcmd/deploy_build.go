@@ -49,15 +49,19 @@ func (a *Commands) build(ctx context.Context, conn *client.HTTP, app workload.Ap
 		args, env := buildArgs(program, b)
 		c := exec.CommandContext(ctx, program, args...)
 		c.Env = append(c.Environ(), env...)
-		c.Stdout, c.Stderr, c.Stdin = a.Streams.Err, a.Streams.Err, strings.NewReader(b.Inline)
-		if err := c.Run(); ctx.Err() != nil {
+		c.Stdout = a.Streams.Err
+		c.Stderr = a.Streams.Err
+		c.Stdin = strings.NewReader(b.Inline)
+		buildErr := c.Run()
+		if ctx.Err() != nil {
 			return ctx.Err()
-		} else if err != nil {
+		}
+		if buildErr != nil {
 			hint := "see the build output above; nothing was deployed"
 			if b.Platform != "" && !strings.HasPrefix(b.Platform+"/", "linux/"+runtime.GOARCH+"/") {
 				hint += "; for " + b.Platform + ", RUN instructions require qemu-user-static on this machine"
 			}
-			return api.Invalidf("cannot build the image of %s: %s build failed: %w", b.Service, program, err).
+			return api.Invalidf("cannot build the image of %s: %s build failed: %w", b.Service, program, buildErr).
 				WithHint("%s", hint)
 		}
 		if err := a.pushFrom(ctx, conn, program, b.Image); err != nil {
@@ -125,8 +129,10 @@ func fitsEnvironment(name string) bool {
 
 var (
 	variable   = lean.Regexp(`^[A-Za-z][A-Za-z0-9_]*$`)
-	meaningful = lean.Regexp(`^(PATH|HOME|USER|LOGNAME|SHELL|PWD|TMP|TEMP|TMPDIR|TERM|LANG|LANGUAGE|TZ|NO_COLOR|SOURCE_DATE_EPOCH|` +
-		`GNUPGHOME|REGISTRY_AUTH_FILE|NOTIFY_SOCKET|(?i:[a-z]+_proxy)|GO(DEBUG|GC|MAXPROCS|MEMLIMIT|TRACEBACK|COVERDIR)|` +
+	meaningful = lean.Regexp(`^(PATH|HOME|USER|LOGNAME|SHELL|PWD|TMP|TEMP|TMPDIR|` +
+		`TERM|LANG|LANGUAGE|TZ|NO_COLOR|SOURCE_DATE_EPOCH|` +
+		`GNUPGHOME|REGISTRY_AUTH_FILE|NOTIFY_SOCKET|(?i:[a-z]+_proxy)|` +
+		`GO(DEBUG|GC|MAXPROCS|MEMLIMIT|TRACEBACK|COVERDIR)|` +
 		`GIT_(ASKPASS|CONFIG.*|DIR|EXEC_PATH|INDEX_FILE|SSH.*|SSL.*|WORK_TREE)|STORAGE_(CONF|DRIVER|OPTS)|` +
 		`(BUILDAH|BUILDKIT|BUILDX|CONTAINERS?|DBUS|DOCKER|LC|LD|LISTEN|NETAVARK|OTEL|PODMAN|SSH|SSL|XDG)_.*)$`)
 )
@@ -151,7 +157,8 @@ func buildArgs(program string, b compose.Build) (args, env []string) {
 	add("--target", b.Target)
 	add("--network", b.Network)
 	for _, name := range slices.Sorted(maps.Keys(b.Args)) {
-		if line := name + "=" + b.Args[name]; fitsEnvironment(name) {
+		line := name + "=" + b.Args[name]
+		if fitsEnvironment(name) {
 			add("--build-arg", name)
 			env = append(env, line)
 		} else {
@@ -256,17 +263,27 @@ func (a *Commands) deployPushed(
 
 // notFetched reports whether an instance's reason is a failed image pull.
 func notFetched(code workload.ReasonCode) bool {
-	return code == workload.ReasonPullNotFound || code == workload.ReasonPullUnauthorized || code == workload.ReasonPullNoRegistry
+	return code == workload.ReasonPullNotFound ||
+		code == workload.ReasonPullUnauthorized ||
+		code == workload.ReasonPullNoRegistry
 }
 
 // CheckLocalOnly returns an error if i cannot pull its image because the image was built locally and is in no registry.
 func (a *Commands) CheckLocalOnly(ctx context.Context, d api.Deployment, i workload.InstanceStatus) error {
+	cannotStart := i.Revision == d.Revision && i.State == workload.StateBackOff && i.Container == ""
+	if !cannotStart {
+		return nil
+	}
 	r, err := workload.ParseImageRef(i.Image)
+	if err != nil || r.Digest != "" {
+		return nil
+	}
 	unknown := slices.Contains(d.Loose, i.Image) || strings.HasPrefix(i.Image, "localhost/")
-	if i.Revision != d.Revision || i.State != workload.StateBackOff || i.Container != "" || err != nil || r.Digest != "" || !unknown || !notFetched(i.Why().Code) ||
-		!slices.ContainsFunc(imagecmd.Engines(a.Session), func(e imagecmd.Engine) bool {
-			return e.Built(ctx, i.Image)
-		}) {
+	if !unknown || !notFetched(i.Why().Code) {
+		return nil
+	}
+	builtImage := func(e imagecmd.Engine) bool { return e.Built(ctx, i.Image) }
+	if !slices.ContainsFunc(imagecmd.Engines(a.Session), builtImage) {
 		return nil
 	}
 	return api.NotFoundf("image %s exists only on this machine: run `piccolo image push %s`",

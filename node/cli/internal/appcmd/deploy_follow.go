@@ -75,7 +75,9 @@ func (a *Commands) FollowApp(ctx context.Context, conn *client.HTTP, d api.Deplo
 func (f *following) change(ctx context.Context, ch feed.Change) error {
 	switch {
 	case ch.Type == feed.TypeReset:
-		f.known, f.synced, f.instances = false, false, map[string]workload.InstanceStatus{}
+		f.known = false
+		f.synced = false
+		f.instances = map[string]workload.InstanceStatus{}
 	case ch.Type == feed.TypeSynced:
 		f.synced = true
 		if f.known {
@@ -94,7 +96,8 @@ func (f *following) change(ctx context.Context, ch feed.Change) error {
 		if ch.Type == feed.TypeDelete {
 			return f.removed()
 		}
-		f.known, f.status = true, workload.AppStatus{}
+		f.known = true
+		f.status = workload.AppStatus{}
 		if err := json.Unmarshal(ch.Object, &f.status); err != nil {
 			return fmt.Errorf("cannot decode app: %w", err)
 		}
@@ -122,7 +125,8 @@ func (f *following) change(ctx context.Context, ch feed.Change) error {
 	f.progress.Update(f.status, instances)
 	f.expiry.Stop()
 	switch v, again := Verdict(f.status, instances); {
-	case f.status.Revision > f.want.Revision && strings.HasSuffix(f.status.By, auth.Parent("").String()): // the parent cluster's revision was waiting for this change
+	case f.status.Revision > f.want.Revision && strings.HasSuffix(f.status.By, auth.Parent("").String()):
+		// The parent cluster's revision was waiting for this change.
 		f.want.Revision = f.status.Revision
 	case f.status.Revision != f.want.Revision:
 		return &api.Error{

@@ -35,7 +35,11 @@ func fromFlags() []ucli.Flag {
 }
 
 func (a *Commands) deployFrom(c *ucli.Context, conn *client.HTTP, files []string) error {
-	for _, name := range []string{"file", "project-directory", "env-file", "profile", "build", "push", "dry-run", "clusters", "force-recreate", "no-deps"} {
+	localFlags := []string{
+		"file", "project-directory", "env-file", "profile",
+		"build", "push", "dry-run", "clusters", "force-recreate", "no-deps",
+	}
+	for _, name := range localFlags {
 		if c.IsSet(name) {
 			return api.Invalidf("flag --%s cannot be used when deploying from Git", name)
 		}
@@ -71,5 +75,5 @@ func (a *Commands) deployFrom(c *ucli.Context, conn *client.HTTP, files []string
 		return err
 	}
 	a.remarks.addFindings(d.Findings)
-	return a.changed(c, conn, d, a.unchanged)
+	return a.followChange(c, conn, d, a.printUnchanged)
 }

@@ -36,7 +36,8 @@ func (a *Commands) pushLayers(ctx context.Context, conn *client.HTTP, read *comp
 		if err != nil {
 			return api.Invalidf("cannot upload %s: %w", l.Source, err)
 		}
-		if _, err := (&imagecmd.Pusher{Session: a.Session, Conn: conn, Pause: imagecmd.SendPause}).Send(ctx, l.Image, image); err != nil {
+		pusher := &imagecmd.Pusher{Session: a.Session, Conn: conn, Pause: imagecmd.SendPause}
+		if _, err := pusher.Send(ctx, l.Image, image); err != nil {
 			return fmt.Errorf("cannot upload %s: %w", l.Source, err)
 		}
 		for n, f := range read.Files {
@@ -69,7 +70,8 @@ func packLayers(
 			Blob: workload.Blob{Digest: image.Digest, Size: info.Size()},
 			Path: file,
 		})
-		return fmt.Sprintf(`{"mediaType":"application/vnd.oci.image.%s","digest":%q,"size":%d}`, mediaType, image.Digest, info.Size()), nil
+		return fmt.Sprintf(`{"mediaType":"application/vnd.oci.image.%s","digest":%q,"size":%d}`,
+			mediaType, image.Digest, info.Size()), nil
 	}
 	text := func(format string, args ...any) func(io.Writer) error {
 		return func(w io.Writer) error {
@@ -81,7 +83,8 @@ func packLayers(
 	list.Bytes = l.Bytes
 	err = l.Write(func(write func(io.Writer) error) error {
 		layer, err := add("layer.v1.tar+gzip", write)
-		layers, list.Digests = append(layers, layer), append(list.Digests, image.Digest)
+		layers = append(layers, layer)
+		list.Digests = append(list.Digests, image.Digest)
 		return err
 	})
 	if err != nil {

@@ -40,6 +40,7 @@ type rolloutProgress struct {
 	printed   map[string]string // by service
 }
 
+// NewRolloutProgress returns a display for the progress of one rollout.
 func (a *Commands) NewRolloutProgress() *rolloutProgress {
 	return &rolloutProgress{
 		app:     a,
@@ -102,8 +103,9 @@ func (p *rolloutProgress) show(last bool) {
 	for _, s := range p.status.Services {
 		width = max(width, len(s.Name))
 	}
-	page, tail := display.Sanitize(fmt.Sprintf("%s: revision %d is %s",
-		p.status.Name, p.status.Revision, p.status.State))+"\n", ""
+	heading := fmt.Sprintf("%s: revision %d is %s", p.status.Name, p.status.Revision, p.status.State)
+	page := display.Sanitize(heading) + "\n"
+	tail := ""
 	crowded := p.screen.Rows() > 0 && len(p.status.Services) >= p.screen.Rows()
 	for _, s := range p.status.Services {
 		ready, activity, delayed := p.describe(s.Name)
@@ -143,7 +145,8 @@ func (p *rolloutProgress) describe(service string) (ready int, activity string, 
 			ready++
 		}
 		if worst.State == "" || urgency(i) > urgency(worst) {
-			worst, nodes = i, nil
+			worst = i
+			nodes = nil
 		}
 		if node := p.place(i); i.State == worst.State && node != "" && !slices.Contains(nodes, node) {
 			nodes = append(nodes, node)

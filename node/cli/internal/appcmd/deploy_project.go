@@ -46,7 +46,8 @@ func (a *Commands) past(ctx context.Context, conn *client.HTTP, app string) (com
 	if nodes, err := conn.Nodes(ctx); err == nil { // otherwise the deploy fails too
 		past.Layers = topology.Understood(nodes.Value, workload.DeliveryFormat, "") == nil
 	}
-	if past.InPlace = !a.Remote || err != nil; err != nil && kit.NotFound(err) { // a master of an earlier release
+	past.InPlace = !a.Remote || err != nil
+	if err != nil && kit.NotFound(err) { // a master of an earlier release
 		err = nil
 	}
 	return past, err
@@ -99,8 +100,11 @@ func MayImport(ctx context.Context, conn op.Doer, imports []compose.Import) erro
 		return nil
 	}
 	var session api.ConsoleSession
-	if _, err := conn.Do(ctx, http.MethodGet, console.SessionPath, nil, &session); err != nil || slices.Contains(session.Actions, volume.Fill.Needs) {
+	if _, err := conn.Do(ctx, http.MethodGet, console.SessionPath, nil, &session); err != nil {
 		return err
+	}
+	if slices.Contains(session.Actions, volume.Fill.Needs) {
+		return nil
 	}
 	return &api.Error{
 		Kind: api.KindDenied,

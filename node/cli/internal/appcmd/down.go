@@ -22,7 +22,8 @@ const downTimeout = 5 * time.Minute
 func (a *Commands) awaitRemoval(ctx context.Context, conn *client.HTTP, name string) error {
 	limited, cancel := context.WithTimeout(ctx, downTimeout)
 	defer cancel()
-	left, synced := map[string]bool{}, false
+	left := map[string]bool{}
+	synced := false
 	err := conn.Watch(limited, []string{feed.KindInstance}, "", func(ch feed.Change) error {
 		var i workload.InstanceStatus
 		switch {
@@ -31,7 +32,8 @@ func (a *Commands) awaitRemoval(ctx context.Context, conn *client.HTTP, name str
 			clear(left)
 		case ch.Type == feed.TypeSynced:
 			synced = true
-		case ch.Type != feed.TypeDelete && json.Unmarshal(ch.Object, &i) == nil && i.App == name && i.State != workload.StateLost:
+		case ch.Type != feed.TypeDelete && json.Unmarshal(ch.Object, &i) == nil &&
+			i.App == name && i.State != workload.StateLost:
 			left[ch.Key] = true
 		default:
 			delete(left, ch.Key)
@@ -44,7 +46,8 @@ func (a *Commands) awaitRemoval(ctx context.Context, conn *client.HTTP, name str
 	switch {
 	case ctx.Err() != nil:
 		return kit.ExitCode(kit.ExitInterrupted)
-	case errors.Is(err, errSettled) || err != nil && kit.Classify(err).Kind == api.KindDenied: // the user may not read instances
+	case errors.Is(err, errSettled) || err != nil && kit.Classify(err).Kind == api.KindDenied:
+		// The user may not read instances.
 		return nil
 	}
 	return api.Unavailablef("app %s is removed, but its containers may still be stopping", display.Sanitize(name)).

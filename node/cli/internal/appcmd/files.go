@@ -16,8 +16,10 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
+// FileCommands returns the commands for secrets and configs.
 func (a *Commands) FileCommands() []kit.Command {
-	secret, config := workload.KindSecret, workload.KindConfig
+	secret := workload.KindSecret
+	config := workload.KindConfig
 	return []kit.Command{
 		{
 			Path:  "secret",
@@ -103,7 +105,8 @@ func (a *Commands) fileListCommand(kind workload.FileKind) kit.Command {
 	return kit.Command{
 		Path:  string(kind) + " ls",
 		Usage: fmt.Sprintf("list the %ss without their content", kind),
-		Run: kit.ShowTable(a.Session, kit.Live(list), fmt.Sprintf("No %[1]ss found. Run `piccolo %[1]s create` to create one.", kind),
+		Run: kit.ShowTable(a.Session, kit.Live(list),
+			fmt.Sprintf("No %[1]ss found. Run `piccolo %[1]s create` to create one.", kind),
 			[]string{"NAME", "BYTES", "AGE", "BY", "USED BY"},
 			func(f workload.File) []any { return []any{f.Name, f.Bytes, op.Age(f.CreatedAt), f.By, f.UsedBy} }),
 	}

@@ -49,14 +49,16 @@ func (a *Commands) withProjectApp(revisions int, do kit.ServerFunc) kit.ServerFu
 // downProject returns the app that `piccolo down` removes. A script must name it, so that an unset variable cannot
 // remove the app of the working directory.
 func (a *Commands) downProject(c *ucli.Context, args []string) ([]string, error) {
-	name, typed := a.Project.App, c.Lineage()[1].Args().First()
+	name := a.Project.App
+	typed := c.Lineage()[1].Args().First()
 	switch {
 	case len(args) > 0 && a.Project.Explicit && args[0] != name:
 		return nil, api.Invalidf("%s removes a whole app, not %q", typed, topology.Shorten(args[0])).
 			WithHint("to stop a service, run `piccolo stop %s/SERVICE`", name)
 	case len(args) > 0:
 		return args, nil
-	case typed != "down" || !a.Project.Explicit && !a.IsTerminal(a.Streams.In): // `docker compose rm` removes only stopped containers
+	case typed != "down" || !a.Project.Explicit && !a.IsTerminal(a.Streams.In):
+		// `docker compose rm` removes only stopped containers.
 		return nil, api.Invalidf("piccolo %s: APP is missing", typed).
 			WithHint("to remove this project's app, run `piccolo %s %s`", typed, name)
 	}
@@ -67,11 +69,12 @@ func (a *Commands) downProject(c *ucli.Context, args []string) ([]string, error)
 // is one with that name, and otherwise a service.
 func (a *Commands) deployOptions(c *ucli.Context, args []string) compose.Options {
 	o := a.ComposeOptions(c)
-	o.Build, o.NoDeps = c.Bool("build"), c.Bool("no-deps")
+	o.Build = c.Bool("build")
+	o.NoDeps = c.Bool("no-deps")
 	alone := len(args) == 1 && len(o.Files) == 0 && o.Dir == ""
 	for _, arg := range args {
 		info, err := os.Stat(arg)
-		path := arg == "" || arg == "-" || arg[0] == '.' || strings.Contains(arg, "/") || slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(arg))
+		path := looksLikePath(arg)
 		switch dir := err == nil && info.IsDir(); {
 		case dir && alone && (path || a.hasProject(arg)):
 			o.Dir = arg
@@ -82,6 +85,15 @@ func (a *Commands) deployOptions(c *ucli.Context, args []string) compose.Options
 		}
 	}
 	return o
+}
+
+// looksLikePath reports whether the spelling of an argument shows that it is a file or directory, and not a service.
+func looksLikePath(arg string) bool {
+	if arg == "" || arg == "-" {
+		return true
+	}
+	hasExtension := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(arg))
+	return arg[0] == '.' || strings.Contains(arg, "/") || hasExtension
 }
 
 // hasProject reports whether dir has a Compose file, valid or not.
@@ -101,7 +113,8 @@ func deployedFromHere(ctx context.Context, conn *client.HTTP, o compose.Options,
 	if here, _ := os.Getwd(); o.Dir != "" || len(o.Files) > 0 || read.Dir == here {
 		return false
 	}
-	o.Dir, o.Stdin = ".", nil
+	o.Dir = "."
+	o.Stdin = nil
 	old, err := compose.Identify(o)
 	if err != nil || read.App.Name != "" && kit.HasApp(ctx, conn, read.App.Name) {
 		return false
@@ -149,6 +162,8 @@ func (a *Commands) submit(
 	changes ...string,
 ) (api.Deployment, error) {
 	r := a.selection
-	r.App, r.DryRun, r.Changes = app, dryRun, changes
+	r.App = app
+	r.DryRun = dryRun
+	r.Changes = changes
 	return conn.Submit(ctx, r)
 }

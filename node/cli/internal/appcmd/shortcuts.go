@@ -15,12 +15,15 @@ func (a *Commands) ShortCommands() []kit.Command {
 	list := a.AppChangeCommands()
 	for i := range list {
 		c := &list[i]
-		c.Path, c.Category = strings.TrimPrefix(c.Path, "app "), "Shortcuts for `piccolo app …`"
+		c.Path = strings.TrimPrefix(c.Path, "app ")
+		c.Category = "Shortcuts for `piccolo app …`"
 		for n, example := range c.Examples {
 			c.Examples[n] = strings.Replace(example, "piccolo app ", "piccolo ", 1)
 		}
-		if remove := c.Run; c.Path == "rm" {
-			c.Alias, c.Project = "down", true
+		if c.Path == "rm" {
+			remove := c.Run
+			c.Alias = "down"
+			c.Project = true
 			c.Help += " `piccolo down` also waits until the containers are gone, and may omit APP on a terminal."
 			c.Flags = append(c.Flags, orphansFlag(), &ucli.BoolFlag{
 				Name:    "volumes",

@@ -28,6 +28,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
+// BackupCommands returns the commands below `piccolo backup`.
 func (a *Commands) BackupCommands() []kit.Command {
 	return []kit.Command{{
 		Path:  "backup",
@@ -108,7 +109,8 @@ func (a *Commands) listBackups(c *ucli.Context, conn *client.HTTP, _ []string) e
 	}
 	list := answer.Value
 	st, err := conn.Stale().Status(c.Context)
-	a.adviseBackups(list, answer.AsOf != nil, err != nil || st.Value.Self.Store != nil && st.Value.Self.Store.State != api.StoreServing)
+	storeDown := err != nil || st.Value.Self.Store != nil && st.Value.Self.Store.State != api.StoreServing
+	a.adviseBackups(list, answer.AsOf != nil, storeDown)
 	return a.Print(list, func(w io.Writer) {
 		scheduled, _ := volumebackup.ListStatus.Call(c.Context, conn, op.None{}) // only a leader knows the targets
 		a.BackupTable(list, scheduled).Write(w)
@@ -134,7 +136,8 @@ func (a *Commands) verifyBackup(c *ucli.Context) error {
 		return err
 	}
 	answer := backupOutputOf(v.Info, c.Args().First())
-	answer.Opened, answer.Records = v.Opened, v.Records
+	answer.Opened = v.Opened
+	answer.Records = v.Records
 	return a.Print(answer, func(w io.Writer) {
 		if v.Opened {
 			fmt.Fprintf(w, "Backup is valid: it was decrypted, and all %d records are intact.\n", v.Records)
@@ -168,14 +171,16 @@ func backupOutputOf(info backup.Info, file string) backupOutput {
 func (b backupOutput) lines(w io.Writer, now time.Time) {
 	fmt.Fprintf(w, "Cluster     %s (%s)\n", b.Cluster, b.ClusterID)
 	fmt.Fprintf(w, "Created     %s (%s) by %s, piccolo %s\n",
-		b.Time.Local().Format(time.DateTime), display.Ago(b.Time, now), display.Sanitize(b.Node), display.Sanitize(b.Version))
+		b.Time.Local().Format(time.DateTime), display.Ago(b.Time, now),
+		display.Sanitize(b.Node), display.Sanitize(b.Version))
 	fmt.Fprintf(w, "Revision    %d of epoch %d\n", b.Revision, b.Epoch)
 	fmt.Fprintf(w, "Size        %s\n", display.Size(b.Bytes))
 	fmt.Fprintf(w, "Public key  %s\n", b.Recipient)
 }
 
 func (a *Commands) saveBackup(c *ucli.Context, conn *client.HTTP, arg []string) error {
-	ctx, file := c.Context, arg[0]
+	ctx := c.Context
+	file := arg[0]
 	if file == "-" {
 		if a.IsTerminal(a.Streams.Out) {
 			return api.Invalidf("refusing to write a backup to a terminal").
@@ -286,7 +291,8 @@ func (a *Commands) BackupTable(list workload.Backups, scheduled []volumebackup.S
 		snapshots = snapshots[:min(len(snapshots), 1)]
 	}
 	for _, s := range snapshots {
-		g.Add("snapshot", "this master", fmt.Sprint(s.Revision), display.Ago(s.Time, a.Now()), display.Size(s.Bytes), s.Path)
+		age := display.Ago(s.Time, a.Now())
+		g.Add("snapshot", "this master", fmt.Sprint(s.Revision), age, display.Size(s.Bytes), s.Path)
 	}
 	return g
 }
@@ -365,6 +371,7 @@ func (a *Commands) openBackup(name string) (io.ReadCloser, error) {
 	return f, err
 }
 
+// ReadRecoveryKey reads and parses the recovery key in file.
 func ReadRecoveryKey(file string) (backup.Key, error) {
 	text, err := kit.ReadSecret("recovery key", file, backup.MaxKeyFile)
 	if err != nil {
@@ -406,7 +413,7 @@ func (a *Commands) restoreCluster(c *ucli.Context) error {
 			Name:      d.Name,
 			Advertise: d.Advertise,
 			Labels:    d.Labels,
-			Waiting:   a.waiting,
+			Waiting:   a.printWaiting,
 		},
 		Backup:   in,
 		Key:      key,
@@ -440,8 +447,9 @@ func (a *Commands) restoredPage(w io.Writer, res setup.RestoreResult, took time.
 		}
 		return display.Sanitize(strings.Join(out, ", "))
 	}
+	backupTime := res.BackupTime.Local().Format(time.DateTime)
 	fmt.Fprintf(w, "Cluster %s (%s) restored to its state of %s (%s). This machine is its master %s (%s).\n",
-		res.Cluster, res.ClusterID, res.BackupTime.Local().Format(time.DateTime), display.Ago(res.BackupTime, a.Now()), res.Name, res.NodeID)
+		res.Cluster, res.ClusterID, backupTime, display.Ago(res.BackupTime, a.Now()), res.Name, res.NodeID)
 	readyLine(w, took)
 	fmt.Fprintf(w, "API address   https://%s\n", res.API)
 	fmt.Fprintf(w, "Restored      %d records; starting epoch %d\n", res.Records, res.Epoch)

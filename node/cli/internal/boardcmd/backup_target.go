@@ -45,10 +45,11 @@ func (a *Commands) openSource(c *ucli.Context, key backup.Key) (io.ReadCloser, e
 		if name, err = filepath.Abs(name); err != nil {
 			return nil, err
 		}
-	} else if isURL := err != nil && (strings.Contains(name, "://") || target.SCPStyle.MatchString(name)); !isURL && s != (source{}) {
-		return nil, api.Invalidf("--at, --credentials, --endpoint, " +
-			"--region and --host-key require a target's URL or directory")
-	} else if !isURL {
+	} else if err == nil || !looksLikeURL(name) {
+		if s != (source{}) {
+			return nil, api.Invalidf(
+				"--at, --credentials, --endpoint, --region and --host-key require a target's URL or directory")
+		}
 		return a.openBackup(name)
 	}
 	at, err := volumebackup.ParseTime(s.At, a.Now().Local())
@@ -67,4 +68,9 @@ func (a *Commands) openSource(c *ucli.Context, key backup.Key) (io.ReadCloser, e
 		a.Notef("The server's host key is %s.", fingerprint)
 	}
 	return volumebackup.OpenCluster(c.Context, config, key, at)
+}
+
+// looksLikeURL reports whether name has the form of a backup target's address.
+func looksLikeURL(name string) bool {
+	return strings.Contains(name, "://") || target.SCPStyle.MatchString(name)
 }

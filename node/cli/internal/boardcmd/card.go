@@ -40,6 +40,7 @@ type cardOutput struct {
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 }
 
+// CardCommand returns `piccolo card`.
 func (a *Commands) CardCommand() kit.Command {
 	return kit.Command{
 		Path:  "card",
@@ -123,7 +124,9 @@ func (a *Commands) prepareCard(c *ucli.Context) error {
 			return api.Unavailablef("cannot prepare the SD card: %v", err).
 				WithHint("check the card and its reader, then try again")
 		}
-		answer.Master, answer.TokenID, answer.ExpiresAt = join.Master, token.ID, token.ExpiresAt
+		answer.Master = join.Master
+		answer.TokenID = token.ID
+		answer.ExpiresAt = token.ExpiresAt
 		return nil
 	}
 	if join.Token == "" {
@@ -204,7 +207,8 @@ func (a *Commands) withCardToken(
 	if err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(nodes.Value, func(n topology.Node) bool { return j.Name != "" && n.Called(j.Name) }); i >= 0 {
+	sameName := func(n topology.Node) bool { return j.Name != "" && n.Called(j.Name) }
+	if i := slices.IndexFunc(nodes.Value, sameName); i >= 0 {
 		return api.Conflictf("a node named %s already exists", j.Name).
 			WithHint("choose another name, or run `piccolo node rm %s` first if this card replaces that node",
 				display.Sanitize(nodes.Value[i].Name))

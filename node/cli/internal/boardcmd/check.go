@@ -23,6 +23,7 @@ type checkOutput struct {
 	Fixes []readiness.FixResult `json:"fixes,omitempty"`
 }
 
+// CheckCommand returns `piccolo check`.
 func (a *Commands) CheckCommand() kit.Command {
 	return kit.Command{
 		Path:  "check",
@@ -49,7 +50,7 @@ func (a *Commands) CheckCommand() kit.Command {
 			report, fixes, err := a.Machine.Check(c.Context, a.NodeOptions(), preflight.CheckOptions{
 				Master:  master,
 				Fix:     c.Bool("fix"),
-				Waiting: a.waiting,
+				Waiting: a.printWaiting,
 			})
 			if err != nil {
 				return err
@@ -66,8 +67,8 @@ func (a *Commands) CheckCommand() kit.Command {
 	}
 }
 
-// waiting prints the reason why the checks are delayed.
-func (a *Commands) waiting(text string) {
+// printWaiting prints the reason why the checks are delayed.
+func (a *Commands) printWaiting(text string) {
 	a.Notef("%s", display.Sanitize(strings.ToUpper(text[:1])+text[1:]))
 }
 

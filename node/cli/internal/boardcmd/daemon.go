@@ -59,7 +59,8 @@ func (a *Commands) DaemonCommands() []kit.Command {
 		Help:     "Runs until its interface is removed.",
 		Examples: []string{"piccolo tunnel piccolo0"},
 		Local: func(c *ucli.Context) error {
-			return tunnel.Main(c.Context, c.Args().First(), logger(a.Streams.Err, a.Settings["log-format"], slog.LevelInfo))
+			log := logger(a.Streams.Err, a.Settings["log-format"], slog.LevelInfo)
+			return tunnel.Main(c.Context, c.Args().First(), log)
 		},
 	}, {
 		Path:   "read-upload",
@@ -90,7 +91,8 @@ func (a *Commands) DaemonCommands() []kit.Command {
 		Usage:  "serve this node's protected volumes (started by piccolo-disk.service)",
 		Help:   "NODE is the node's ID, and DIR its data directory.",
 		Local: func(c *ucli.Context) error {
-			return server.Main(c.Context, c.Args().Get(0), c.Args().Get(1), logger(a.Streams.Err, a.Settings["log-format"], slog.LevelInfo))
+			log := logger(a.Streams.Err, a.Settings["log-format"], slog.LevelInfo)
+			return server.Main(c.Context, c.Args().Get(0), c.Args().Get(1), log)
 		},
 	}, {
 		Path:   "disk-step",
@@ -192,7 +194,8 @@ func (a *Commands) runHere(ctx context.Context, ready func(context.Context) erro
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	o := a.DaemonOptions()
-	emit, served := o.Ready, make(chan struct{})
+	emit := o.Ready
+	served := make(chan struct{})
 	o.Ready = sync.OnceFunc(func() { emit(); close(served) })
 	var gone error
 	var background sync.WaitGroup

@@ -10,11 +10,13 @@ import (
 	"piccolo.io/piccolo/node/cluster/discovery"
 )
 
+// DiscoverCommand returns `piccolo discover`.
 func (a *Commands) DiscoverCommand() kit.Command {
 	return kit.Command{
-		Path:     "discover",
-		Usage:    "list the masters on this network",
-		Help:     "Sends mDNS queries on every network of this machine for " + discovery.AnswerTime.String() + ". The responses are not authenticated; `piccolo join` verifies the fingerprint in its token.",
+		Path:  "discover",
+		Usage: "list the masters on this network",
+		Help: "Sends mDNS queries on every network of this machine for " + discovery.AnswerTime.String() + ". " +
+			"The responses are not authenticated; `piccolo join` verifies the fingerprint in its token.",
 		Examples: []string{"piccolo discover", "piccolo discover -o json"},
 		Local:    a.discover,
 	}

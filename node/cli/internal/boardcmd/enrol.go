@@ -220,11 +220,13 @@ func (a *Commands) WaitReady(ctx context.Context, nodeID string, limit time.Dura
 	defer giveUp(nil)
 	background.Go(func() {
 		// Poll for removal, because a removed node does not appear in the watch stream.
-		if self, err := a.untilSelf(ctx, removalInterval, func(self api.SelfStatus) bool { return self.Mode == kit.ModeRemoved }); err == nil {
+		isRemoved := func(self api.SelfStatus) bool { return self.Mode == kit.ModeRemoved }
+		if self, err := a.untilSelf(ctx, removalInterval, isRemoved); err == nil {
 			giveUp(errRemoved(self))
 		}
 	})
-	last, began := "the daemon has not responded", time.Now()
+	last := "the daemon has not responded"
+	began := time.Now()
 	err = kit.UntilNode(ctx, conn, func(n topology.Node) bool {
 		if n.ID != nodeID {
 			return false
@@ -322,6 +324,7 @@ type InitOutput struct {
 	readyAfter
 }
 
+// InitCommand returns `piccolo init`.
 func (a *Commands) InitCommand() kit.Command {
 	return kit.Command{
 		Path:  "init",
@@ -362,7 +365,7 @@ func (a *Commands) initCluster(c *ucli.Context) error {
 		Cluster:   cluster,
 		Advertise: d.Advertise,
 		Labels:    d.Labels,
-		Waiting:   a.waiting,
+		Waiting:   a.printWaiting,
 	})
 	if err != nil {
 		return a.nameCluster(c.Context, err)
@@ -395,6 +398,7 @@ type joinOutput struct {
 	readyAfter
 }
 
+// JoinCommand returns `piccolo join`.
 func (a *Commands) JoinCommand() kit.Command {
 	return kit.Command{
 		Path:  "join",
@@ -447,12 +451,14 @@ func (a *Commands) joinCluster(c *ucli.Context) error {
 		return err
 	}
 	daemon := &pausedDaemon{a: a, service: p.service}
-	o.Rekey, o.Stop = c.Bool("rekey"), daemon.stop
+	o.Rekey = c.Bool("rekey")
+	o.Stop = daemon.stop
 	res, err := a.Machine.Join(c.Context, o)
 	if err != nil && o.Rekey {
 		return daemon.resume(c.Context, err)
 	}
-	if err = a.nameCluster(c.Context, err); errors.Is(err, datadir.ErrLocked) { // a master without a quorum is slow to name itself
+	err = a.nameCluster(c.Context, err)
+	if errors.Is(err, datadir.ErrLocked) { // a master without a quorum is slow to name itself
 		return api.Conflictf("%w", err).WithHint("after `piccolo recover --new-keys`, join with --rekey")
 	} else if err != nil {
 		return err
@@ -474,14 +480,18 @@ func (a *Commands) joinOptions(c *ucli.Context) (o setup.JoinOptions, err error)
 		return o, api.Invalidf("flag --role: invalid role %q: must be sub or master", topology.Shorten(string(role)))
 	}
 	token, err := a.ReadToken(c)
-	if err != nil && !(errors.Is(err, kit.ErrNoToken) && setup.Member(a.NodeOptions()) == nil) { // a node that has joined needs no token
+	// A node that has joined needs no token.
+	if err != nil && !(errors.Is(err, kit.ErrNoToken) && setup.Member(a.NodeOptions()) == nil) {
 		return o, err
 	}
 	return setup.JoinOptions{
 		Options: a.NodeOptions(), Token: token, Role: role,
-		Name: d.Name, Advertise: d.Advertise, Labels: d.Labels, Progress: func(step string, slow bool) {
+		Name:      d.Name,
+		Advertise: d.Advertise,
+		Labels:    d.Labels,
+		Progress: func(step string, slow bool) {
 			if slow {
-				a.waiting(step)
+				a.printWaiting(step)
 				return
 			}
 			a.Step(step)

@@ -25,8 +25,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// BoardsUsage is the synopsis of a list of boards.
 const BoardsUsage = "[NAME=][USER@]HOST[:PORT]…"
 
+// ProvisionFlags returns the flags of the commands that log in to boards over SSH.
 func ProvisionFlags() []ucli.Flag {
 	return append([]ucli.Flag{
 		&ucli.StringFlag{
@@ -50,6 +52,7 @@ func ProvisionFlags() []ucli.Flag {
 	}, releaseFlags()...)
 }
 
+// InstallCommand returns `piccolo install`.
 func (a *Commands) InstallCommand() kit.Command {
 	return kit.Command{
 		Path:     "install",
@@ -64,7 +67,11 @@ func (a *Commands) InstallCommand() kit.Command {
 			"piccolo install --masters 3 kitchen=pi@10.0.0.11 hall=pi@10.0.0.12 attic=pi@10.0.0.13",
 			"piccolo install -f boards.yaml --dry-run"},
 		Flags: append(ProvisionFlags(),
-			&ucli.IntFlag{Name: "masters", Usage: "`NUMBER` of masters; the first boards listed become masters", DefaultText: "1"},
+			&ucli.IntFlag{
+				Name:        "masters",
+				Usage:       "`NUMBER` of masters; the first boards listed become masters",
+				DefaultText: "1",
+			},
 			&ucli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster", DefaultText: "piccolo"},
 		),
 		Local: a.install,
@@ -96,8 +103,11 @@ func (a *Commands) install(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	o.Name, o.Network, o.Masters = cluster, c.String("network"), c.Int("masters")
-	o.KnowsClusters, o.KeyDir = len(known.Contexts) > 0, filepath.Dir(a.ContextsPath())
+	o.Name = cluster
+	o.Network = c.String("network")
+	o.Masters = c.Int("masters")
+	o.KnowsClusters = len(known.Contexts) > 0
+	o.KeyDir = filepath.Dir(a.ContextsPath())
 	var answer InstallOutput
 	o.Login = func(ctx context.Context, cluster string, m *provision.Master) (err error) {
 		answer.Context, err = a.loginThrough(ctx, cluster, m)
@@ -109,6 +119,7 @@ func (a *Commands) install(c *ucli.Context) error {
 	return a.printInstalled(answer)
 }
 
+// AddNodes installs Piccolo on the boards in the arguments, and joins them to the current cluster.
 func (a *Commands) AddNodes(c *ucli.Context) error {
 	o, err := a.provisionOptions(c, c.Args().Slice())
 	if err != nil {
@@ -128,7 +139,9 @@ func (a *Commands) AddNodes(c *ucli.Context) error {
 		if err != nil {
 			return err
 		}
-		o.Join, o.JoinID, o.Name = joinable{conn}, st.Value.Cluster.ID, st.Value.Cluster.Name
+		o.Join = joinable{conn}
+		o.JoinID = st.Value.Cluster.ID
+		o.Name = st.Value.Cluster.Name
 		report, err := provision.Run(c.Context, o)
 		if err != nil {
 			return err
@@ -149,7 +162,8 @@ func (j joinable) Nodes(ctx context.Context) ([]topology.Node, error) {
 func (a *Commands) provisionOptions(c *ucli.Context, addresses []string) (o provision.Options, err error) {
 	connects := c.Command.Name == "add" || c.Command.Name == "replace"
 	for _, s := range settings.Table() {
-		if s.Node && c.IsSet(s.Name) && (s.Name != "network" || c.Command.Name != "install") && (s.Name != "run-dir" || !connects) {
+		usedByCommand := s.Name == "network" && c.Command.Name == "install" || s.Name == "run-dir" && connects
+		if s.Node && c.IsSet(s.Name) && !usedByCommand {
 			return o, api.Invalidf("flag --%s is not passed to the boards", s.Name).
 				WithHint("set it in /etc/piccolo/piccolo.yaml on each board")
 		}
@@ -183,7 +197,8 @@ func (a *Commands) provisionOptions(c *ucli.Context, addresses []string) (o prov
 			return a.askSudoPassword(ctx, in, address)
 		}
 	}
-	o.DryRun, o.Progress = c.Bool("dry-run"), a.boardProgress(o.Boards)
+	o.DryRun = c.Bool("dry-run")
+	o.Progress = a.boardProgress(o.Boards)
 	return o, nil
 }
 
@@ -221,7 +236,8 @@ func (a *Commands) listedBoards(c *ucli.Context, addresses []string) (boards []p
 	for i, b := range boards {
 		labels := maps.Clone(common)
 		maps.Copy(labels, b.Labels)
-		boards[i].Labels, boards[i].Role = labels, cmp.Or(b.Role, role)
+		boards[i].Labels = labels
+		boards[i].Role = cmp.Or(b.Role, role)
 		boards[i].Storage = cmp.Or(b.Storage, c.String("storage"))
 	}
 	return boards, nil
@@ -281,6 +297,7 @@ func (a *Commands) printInstalled(answer InstallOutput) error {
 	return nil
 }
 
+// InstallPage writes the result of an installation as text.
 func (a *Commands) InstallPage(w io.Writer, answer InstallOutput) {
 	colors := map[provision.State]display.Color{
 		provision.StateReady:   display.Green,

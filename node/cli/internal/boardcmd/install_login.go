@@ -48,7 +48,8 @@ func (a *Commands) loginThrough(ctx context.Context, cluster string, m *provisio
 		}
 		s.Server, unreached = a.firstReachable(ctx, servers, s.Token)
 	}
-	s.Cluster, s.Masters = cluster, kit.OtherMasters(nodes, s.Server)
+	s.Cluster = cluster
+	s.Masters = kit.OtherMasters(nodes, s.Server)
 	if !known {
 		s.Name = kit.FreeName(cs, s)
 	}
@@ -59,9 +60,10 @@ func (a *Commands) loginThrough(ctx context.Context, cluster string, m *provisio
 	}
 	if unreached != nil {
 		a.Notef("Warning: this machine can reach the master over SSH but not at %s. "+
-			"Open that port, or forward it (ssh -N -L %s:localhost:%[2]s BOARD) and add --server https://localhost:%[2]s to commands.", s.Server, port)
+			"Open that port, or forward it (ssh -N -L %s:localhost:%[2]s BOARD) "+
+			"and add --server https://localhost:%[2]s to commands.", s.Server, port)
 	}
-	return &kit.ContextLine{s.Name, s.Server, s.Cluster, true}, nil
+	return &kit.ContextLine{Name: s.Name, Server: s.Server, Cluster: s.Cluster, Current: true}, nil
 }
 
 // firstReachable returns the first server that is a master of the token's cluster. If there is none, it returns

@@ -24,6 +24,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// LeaveCommand returns `piccolo leave`.
 func (a *Commands) LeaveCommand() kit.Command {
 	return kit.Command{
 		Path:  "leave",
@@ -42,9 +43,12 @@ func (a *Commands) LeaveCommand() kit.Command {
 			if err != nil {
 				return a.notMember(err)
 			}
-			a.warnAboutKey("run `piccolo backup key --replace FILE` on a remaining master to create a key for future backups")
+			a.warnAboutKey("run `piccolo backup key --replace FILE` on a remaining master " +
+				"to create a key for future backups")
 			awaited := awaitedVolumes(st.Value.Self.Volumes, []string{"restore a backup with `piccolo volume restore`"})
-			if err := a.Confirm(c, "This node will leave its cluster, and its containers will be stopped. To return, it must join again."+awaited+" Continue?"); err != nil {
+			question := "This node will leave its cluster, and its containers will be stopped. " +
+				"To return, it must join again." + awaited + " Continue?"
+			if err := a.Confirm(c, question); err != nil {
 				return err
 			}
 			text := "This node has left its cluster: its containers are stopped, its volumes are kept, " +
@@ -63,6 +67,7 @@ func (a *Commands) LeaveCommand() kit.Command {
 	}
 }
 
+// ResetCommand returns `piccolo reset`.
 func (a *Commands) ResetCommand() kit.Command {
 	return kit.Command{
 		Path:  "reset",
@@ -164,7 +169,9 @@ func (a *Commands) VolumesOn(ctx context.Context, conn *client.HTTP, n topology.
 	warning, protected := volume.RemovalWarning(ctx, conn, n.Name)
 	var names, restores []string
 	for _, v := range volumes {
-		if v.Node == n.ID && v.App != "" && v.Target == "" && !v.Floating && !v.Old && !protected[v.Ref()] {
+		appVolumeHere := v.Node == n.ID && v.App != "" && !v.Old
+		independentOfNode := v.Target != "" || v.Floating
+		if appVolumeHere && !independentOfNode && !protected[v.Ref()] {
 			names = append(names, v.Ref())
 		}
 	}

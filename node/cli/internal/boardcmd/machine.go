@@ -34,6 +34,7 @@ type Machine struct {
 	Discover func(context.Context, func(mdns.Master)) ([]mdns.Master, error)
 }
 
+// ThisMachine returns the operations on the real machine.
 func ThisMachine() Machine {
 	return Machine{
 		Init:     setup.Init,

@@ -51,7 +51,11 @@ func (a *Commands) resetClock(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := a.Confirm(c, "The cluster's time will go back to this node's clock, "+a.Now().UTC().Format(time.DateTime)+" UTC. Certificates, tokens and API keys that expire after that will be valid again, unless they were revoked. Continue?"); err != nil {
+	clock := a.Now().UTC().Format(time.DateTime)
+	question := "The cluster's time will go back to this node's clock, " + clock + " UTC. " +
+		"Certificates, tokens and API keys that expire after that will be valid again, " +
+		"unless they were revoked. Continue?"
+	if err := a.Confirm(c, question); err != nil {
 		return err
 	}
 	daemon := &pausedDaemon{a: a, service: p.service}
@@ -80,7 +84,9 @@ func (a *Commands) newKeys(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := a.Confirm(c, "The cluster's CA and keys will be replaced, and all tokens, API keys and passwords revoked. Every other node is cut off until you run a command on it; its containers keep running. Continue?"); err != nil {
+	question := "The cluster's CA and keys will be replaced, and all tokens, API keys and passwords revoked. " +
+		"Every other node is cut off until you run a command on it; its containers keep running. Continue?"
+	if err := a.Confirm(c, question); err != nil {
 		return err
 	}
 	daemon := &pausedDaemon{a: a, service: p.service}

@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// ReplaceCommand returns `piccolo node replace`.
 func (a *Commands) ReplaceCommand() kit.Command {
 	flags := slices.DeleteFunc(ProvisionFlags(), func(f ucli.Flag) bool {
 		return f.Names()[0] == "file" || f.Names()[0] == "label"
@@ -63,7 +64,9 @@ func (a *Commands) replaceNode(c *ucli.Context, conn *client.HTTP, arg []string)
 	board.Role = r.Old.Role
 	board.Labels = r.Old.Labels
 	o.Release = release
-	o.Join, o.JoinID, o.Name = joinable{conn}, cluster.ID, cluster.Name
+	o.Join = joinable{conn}
+	o.JoinID = cluster.ID
+	o.Name = cluster.Name
 	o.Replaces = &provision.Predecessor{Node: r.Old, Remove: r.Remove}
 	report, err := provision.Run(c.Context, o)
 	if err != nil {
@@ -115,7 +118,8 @@ func (a *Commands) confirmReplacement(
 	r *replace.Replacement,
 	address string,
 ) error {
-	name, role := display.Sanitize(r.Old.Name), display.Sanitize(string(r.Old.Role))
+	name := display.Sanitize(r.Old.Name)
+	role := display.Sanitize(string(r.Old.Role))
 	if r.Removed {
 		a.Notef("Resuming: the old %s %s was already removed.", role, name)
 		return nil

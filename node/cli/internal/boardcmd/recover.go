@@ -29,6 +29,7 @@ type recovered struct {
 	Seconds float64 `json:"seconds"`
 }
 
+// RecoverCommand returns `piccolo recover`.
 func (a *Commands) RecoverCommand() kit.Command {
 	return kit.Command{
 		Path:  "recover",
@@ -77,7 +78,9 @@ func (a *Commands) recover(c *ucli.Context) error {
 		return a.notRunning(err)
 	}
 	a.outlookPage(outlook)
-	if err := a.Confirm(c, fmt.Sprintf("%s will become the active master, using its copy of the data. Continue?", display.Sanitize(outlook.Node))); err != nil {
+	question := fmt.Sprintf("%s will become the active master, using its copy of the data. Continue?",
+		display.Sanitize(outlook.Node))
+	if err := a.Confirm(c, question); err != nil {
 		return err
 	}
 	began := a.Now()
@@ -88,8 +91,9 @@ func (a *Commands) recover(c *ucli.Context) error {
 		return err
 	}
 	done := recovered{outlook, a.Now().Sub(began).Seconds()}
+	terminal := adapter.TerminalOf(a.Session, c, conn)
 	// --yes consents to the recovery, not to the loss of an app's data.
-	defer volume.OfferTakeovers(op.WithTerminal(c.Context, adapter.TerminalOf(a.Session, c, conn)), conn, !c.Bool("yes"))
+	defer volume.OfferTakeovers(op.WithTerminal(c.Context, terminal), conn, !c.Bool("yes"))
 	return a.PrintLine(done,
 		"%s is now the active master (epoch %d, after %.1f s). The nodes will reconnect automatically.\n",
 		done.Node, done.Epoch, done.Seconds)

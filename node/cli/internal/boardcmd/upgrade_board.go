@@ -126,7 +126,8 @@ func installedBuildTime(ctx context.Context) time.Time {
 	ctx, cancel := context.WithTimeout(ctx, beginTime)
 	defer cancel()
 	var v versionOutput
-	if out, err := exec.CommandContext(ctx, unit.DefaultProgram, "version", "-o", "json").Output(); err != nil || json.Unmarshal(out, &v) != nil {
+	out, err := exec.CommandContext(ctx, unit.DefaultProgram, "version", "-o", "json").Output()
+	if err != nil || json.Unmarshal(out, &v) != nil {
 		return time.Time{}
 	}
 	built, _ := time.Parse(time.RFC3339, v.BuildTime)

@@ -25,6 +25,7 @@ type versionOutput struct {
 	Keys []string `json:"keys,omitempty"`
 }
 
+// VersionCommand returns `piccolo version`.
 func (a *Commands) VersionCommand() kit.Command {
 	return kit.Command{
 		Path:     "version",

@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
+// AddressCommands returns the commands below `piccolo address`.
 func (a *Commands) AddressCommands() []kit.Command {
 	return []kit.Command{{
 		Path:  "address",

@@ -9,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
+// AlertCommands returns the commands below `piccolo alert`.
 func (a *Commands) AlertCommands() []kit.Command {
 	return []kit.Command{{
 		Path:  "alert",
@@ -34,7 +35,7 @@ func (a *Commands) listAlerts(c *ucli.Context, conn *client.HTTP, _ []string) er
 	if a.Wide() {
 		columns = append(columns, "HINT")
 	}
-	return kit.ShowTable(a.Session, kit.Cached(a.Session, (*client.HTTP).Alerts), "No active alerts.", columns, func(al workload.Alert) []any {
+	row := func(al workload.Alert) []any {
 		if al.Node == "" {
 			al.NodeName = "cluster"
 		}
@@ -42,5 +43,7 @@ func (a *Commands) listAlerts(c *ucli.Context, conn *client.HTTP, _ []string) er
 			al.Message += " (" + al.Silenced + ")"
 		}
 		return []any{string(al.Severity), al.NodeName, al.Message, op.Age(al.RaisedAt), al.ID, al.Hint}[:len(columns)]
-	})(c, conn, nil)
+	}
+	alerts := kit.Cached(a.Session, (*client.HTTP).Alerts)
+	return kit.ShowTable(a.Session, alerts, "No active alerts.", columns, row)(c, conn, nil)
 }

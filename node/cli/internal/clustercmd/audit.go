@@ -24,6 +24,7 @@ import (
 // maxExport is the maximum size in bytes of an export to verify.
 const maxExport = 64 << 20
 
+// AuditCommands returns the commands below `piccolo audit`.
 func (a *Commands) AuditCommands() []kit.Command {
 	return []kit.Command{{
 		Path:  "audit",
@@ -90,7 +91,8 @@ func (a *Commands) listAudit(c *ucli.Context, conn *client.HTTP, _ []string) err
 		if e.Sequence > 0 {
 			number = strconv.FormatUint(e.Sequence, 10)
 		}
-		g.Add(number, e.At.Local().Format(time.DateTime), e.Principal, e.From, cmp.Or(e.Operation, e.Action), e.Resource, e.Outcome)
+		when := e.At.Local().Format(time.DateTime)
+		g.Add(number, when, e.Principal, e.From, cmp.Or(e.Operation, e.Action), e.Resource, e.Outcome)
 	}
 	if len(list) > 0 && len(list) == c.Int("limit") {
 		defer a.Notef("Showing the newest %d entries. Use --limit 0 to list all.", len(list))
@@ -140,14 +142,16 @@ func VerifyExport(file string) (auth.AuditVerdict, error) {
 	number := 0
 	for line := range bytes.Lines(bytes.TrimPrefix(text, []byte("\ufeff"))) {
 		var e auth.AuditEntry
-		if number++; len(bytes.TrimSpace(line)) == 0 {
+		number++
+		if len(bytes.TrimSpace(line)) == 0 {
 			continue
 		}
 		if json.Unmarshal(line, &e) != nil || e.Outcome == "" {
 			return auth.AuditVerdict{}, fmt.Errorf("%s: line %d is not an entry from `piccolo audit export`",
 				file, number)
 		}
-		if entries = append(entries, e); e.Sequence > head.Last {
+		entries = append(entries, e)
+		if e.Sequence > head.Last {
 			head = auth.AuditHead{First: cmp.Or(head.First, e.Sequence), Last: e.Sequence, Hash: e.Hash}
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
+// EventsCommand returns `piccolo events`.
 func (a *Commands) EventsCommand() kit.Command {
 	return kit.Command{
 		Path:  "events",
@@ -83,7 +84,8 @@ func listEvents(ctx context.Context, conn *client.HTTP, q *api.EventQuery) (clie
 	var unknown error
 	if q.Node != "" {
 		n, err := conn.Stale().Node(ctx, q.Node)
-		if unknown = err; err == nil {
+		unknown = err
+		if err == nil {
 			q.Node = n.Value.Name
 		}
 	}
@@ -99,15 +101,17 @@ func listEvents(ctx context.Context, conn *client.HTTP, q *api.EventQuery) (clie
 
 func (a *Commands) eventLine(w io.Writer, e api.Event) {
 	node := cmp.Or(e.Node, "cluster")
-	mark, message := " ", display.Sanitize(e.Message)
+	mark := " "
+	message := display.Sanitize(e.Message)
 	if e.ClockUntrusted {
 		mark = "~"
 	}
 	if e.ReceivedAt != nil {
 		message += a.Paint(display.Faint, " (reported later)")
 	}
+	when := a.Paint(display.Faint, e.At.Local().Format(time.DateTime))
 	fmt.Fprintf(w, "%s%s %-12s %-16s %s\n",
-		a.Paint(display.Faint, e.At.Local().Format(time.DateTime)), mark, display.Sanitize(e.Kind), display.Sanitize(node), message)
+		when, mark, display.Sanitize(e.Kind), display.Sanitize(node), message)
 }
 
 // followEvents prints the matching events and then streams new ones.
@@ -141,7 +145,8 @@ type eventTail struct {
 func (t *eventTail) change(ctx context.Context, ch feed.Change) error {
 	switch ch.Type {
 	case feed.TypeReset:
-		t.synced, t.snapshot = false, nil
+		t.synced = false
+		t.snapshot = nil
 	case feed.TypeSynced:
 		if !t.synced {
 			t.synced = true
@@ -154,9 +159,13 @@ func (t *eventTail) change(ctx context.Context, ch feed.Change) error {
 		}
 		if !t.synced {
 			t.snapshot = append(t.snapshot, e)
-		} else if !t.reported.Has(e) && (t.query.Node == "" || e.Node == t.query.Node) && (t.query.App == "" || e.App() == t.query.App) {
+			return nil
+		}
+		nodeMatches := t.query.Node == "" || e.Node == t.query.Node
+		appMatches := t.query.App == "" || e.App() == t.query.App
+		if !t.reported.Has(e) && nodeMatches && appMatches {
 			t.keep(e)
-			return t.app.followed(e)
+			return t.app.printFollowedEvent(e)
 		}
 	}
 	return nil
@@ -180,7 +189,8 @@ func (t *eventTail) list(ctx context.Context) error {
 	shown := api.Remember(t.shown)
 	news := slices.DeleteFunc(list.Value, shown.Has)
 	t.keep(news...)
-	t.reported, t.listed = api.Remember(t.shown), true
+	t.reported = api.Remember(t.shown)
+	t.listed = true
 	for _, e := range t.snapshot { // the stream will not repeat these, so consume their entries
 		t.reported.Has(e)
 	}
@@ -189,7 +199,7 @@ func (t *eventTail) list(ctx context.Context) error {
 		news = news[max(0, len(news)-limit):]
 	}
 	for _, e := range news {
-		if err := t.app.followed(e); err != nil {
+		if err := t.app.printFollowedEvent(e); err != nil {
 			return err
 		}
 	}
@@ -205,7 +215,7 @@ func (t *eventTail) keep(events ...api.Event) {
 	}
 }
 
-func (a *Commands) followed(e api.Event) error {
+func (a *Commands) printFollowedEvent(e api.Event) error {
 	structured, err := a.PrintNext(e)
 	if !structured {
 		a.eventLine(a.Streams.Out, e)

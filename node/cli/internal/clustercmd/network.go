@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// NetworkCommands returns the commands below `piccolo network`.
 func (a *Commands) NetworkCommands() []kit.Command {
 	return []kit.Command{{
 		Path:     "network",
@@ -53,7 +54,8 @@ func (a *Commands) listNetworks(c *ucli.Context, conn *client.HTTP, _ []string) 
 		if err != nil {
 			return err
 		}
-		return a.PrintTable(links.Value, a.linkTable(links.Value), "No links found. The cluster network is created when the first app is deployed.")
+		return a.PrintTable(links.Value, a.linkTable(links.Value),
+			"No links found. The cluster network is created when the first app is deployed.")
 	}
 	answer, err := kit.ReadState(a.Session, c, conn, (*client.HTTP).Network)
 	if err != nil {
@@ -68,7 +70,7 @@ func (a *Commands) showNetwork(c *ucli.Context, conn *client.HTTP, arg []string)
 		return err
 	}
 	services := slices.DeleteFunc(answer.Value.Services, func(v api.NetworkService) bool {
-		return !slices.Contains([]string{v.App, v.Service, v.App + "/" + v.Service}, arg[0]) && !on(v, arg[0])
+		return !slices.Contains([]string{v.App, v.Service, v.App + "/" + v.Service}, arg[0]) && !isOnNetwork(v, arg[0])
 	})
 	if len(services) == 0 {
 		return api.NotFoundf("network, app or service %s not found on the cluster network", topology.Shorten(arg[0])).
@@ -92,7 +94,7 @@ func (a *Commands) networkTable(n api.Network) *kit.Grid {
 			name += " (internal)"
 		}
 		for _, v := range n.Services {
-			if on(v, network.Name) {
+			if isOnNetwork(v, network.Name) {
 				g.Add(name, v.App+"/"+v.Service, v.Address, PortList(v.Ports), servingCount(v))
 			}
 		}
@@ -110,7 +112,17 @@ func (a *Commands) linkTable(links []api.NetworkLink) *kit.Grid {
 		if l.RoundTripMS > 0 {
 			roundTrip = fmt.Sprintf("%.1f ms", l.RoundTripMS)
 		}
-		g.Add(l.From, l.To, l.Kind, l.Address, display.Size(l.BytesReceived), display.Size(l.BytesSent), roundTrip, fmt.Sprintf("%d %%", l.LossPercent), l.Reason)
+		g.Add(
+			l.From,
+			l.To,
+			l.Kind,
+			l.Address,
+			display.Size(l.BytesReceived),
+			display.Size(l.BytesSent),
+			roundTrip,
+			fmt.Sprintf("%d %%", l.LossPercent),
+			l.Reason,
+		)
 	}
 	return g
 }
@@ -139,7 +151,7 @@ func (a *Commands) networkService(w io.Writer, v api.NetworkService) {
 	g.Write(w)
 }
 
-func on(v api.NetworkService, network string) bool {
+func isOnNetwork(v api.NetworkService, network string) bool {
 	return slices.ContainsFunc(v.Networks, func(n api.ServiceNames) bool { return n.Network == network })
 }
 
@@ -162,7 +174,8 @@ func portRuns(ports []workload.PublishedPort) (runs [][]workload.PublishedPort) 
 		}
 		runs[len(runs)-1] = append(runs[len(runs)-1], p)
 		next = p
-		next.HostPort, next.ContainerPort = p.HostPort+1, p.ContainerPort+1
+		next.HostPort = p.HostPort + 1
+		next.ContainerPort = p.ContainerPort + 1
 	}
 	return runs
 }

@@ -19,6 +19,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// NodeCommands returns the commands that show and configure nodes.
 func (a *Commands) NodeCommands() []kit.Command {
 	return []kit.Command{{
 		Path:     "node",
@@ -104,6 +105,7 @@ func (a *Commands) NodeCommands() []kit.Command {
 	}}
 }
 
+// NodeLifecycleCommands returns the commands for a node's life cycle.
 func (a *Commands) NodeLifecycleCommands() []kit.Command {
 	return []kit.Command{{
 		Path:  "node maintenance",
@@ -279,7 +281,9 @@ func (a *Commands) removeNode(c *ucli.Context, conn *client.HTTP, arg []string) 
 	if err != nil {
 		return err
 	}
-	if err := a.Confirm(c, fmt.Sprintf("Node %s (%s) will be removed from the cluster. To return, it must join again.%s Continue?", display.Sanitize(n.Name), n.ID, awaited)); err != nil {
+	question := fmt.Sprintf("Node %s (%s) will be removed from the cluster. To return, it must join again.%s Continue?",
+		display.Sanitize(n.Name), n.ID, awaited)
+	if err := a.Confirm(c, question); err != nil {
 		return err
 	}
 	before := n.Status
@@ -288,7 +292,8 @@ func (a *Commands) removeNode(c *ucli.Context, conn *client.HTTP, arg []string) 
 		return err
 	}
 	if before != topology.StatusPending {
-		a.Notef("Next, run `piccolo leave` on the node to stop its containers (or `piccolo reset` if its daemon is not running).%s", awaited)
+		a.Notef("Next, run `piccolo leave` on the node to stop its containers "+
+			"(or `piccolo reset` if its daemon is not running).%s", awaited)
 	}
 	return nil
 }
@@ -318,6 +323,7 @@ func (a *Commands) leader(c *ucli.Context, conn *client.HTTP, nodes []topology.N
 	return st.Value.Self.Leader
 }
 
+// NodeTable returns the table of `piccolo node ls`.
 func (a *Commands) NodeTable(nodes []topology.Node, leader string) *kit.Grid {
 	g := &kit.Grid{
 		Session: a.Session,
@@ -350,7 +356,8 @@ func (a *Commands) NodeTable(nodes []topology.Node, leader string) *kit.Grid {
 			cells = slices.Insert(cells, 3, reachedCell(n), planCell(n))
 		}
 		if a.Wide() {
-			cells = append(cells, n.ID, fmt.Sprint(n.Resources.CPU), fmt.Sprintf("%d MiB", n.Resources.Memory), fmt.Sprintf("%d GiB", n.Resources.Disk),
+			cells = append(cells, n.ID, fmt.Sprint(n.Resources.CPU),
+				fmt.Sprintf("%d MiB", n.Resources.Memory), fmt.Sprintf("%d GiB", n.Resources.Disk),
 				loadOf(n), temperatureOf(n), platformOf(n.Platform), display.LabelText(n.Labels))
 		}
 		g.Add(cells...)
@@ -393,6 +400,7 @@ func roleCell(n topology.Node, leader string) string {
 	return roleOf(n)
 }
 
+// StatusCell returns a node's status, with a suffix if the node is degraded.
 func StatusCell(n topology.Node) string {
 	if len(n.Degraded) > 0 {
 		return n.Status.Word() + " " + display.DegradedSuffix
@@ -421,6 +429,7 @@ func platformOf(p topology.Platform) string {
 	return p.OS + "/" + p.Arch + p.Variant
 }
 
+// NodePage writes the details of a node.
 func (a *Commands) NodePage(w io.Writer, n topology.Node) {
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(w, "%-12s %s\n", name, display.OrDash(display.Sanitize(fmt.Sprintf(format, args...))))
@@ -501,7 +510,8 @@ func offeredPorts(l topology.PortList) string {
 	case l == topology.NoPorts:
 		return "no published ports and no websites"
 	case !l.HasWeb():
-		return "the published ports " + display.Sanitize(string(l)) + ", but no websites (they require ports 80 and 443)"
+		return "the published ports " + display.Sanitize(string(l)) +
+			", but no websites (they require ports 80 and 443)"
 	}
 	return "the published ports " + display.Sanitize(string(l))
 }
@@ -612,7 +622,8 @@ func (a *Commands) acceptPlans(c *ucli.Context, conn *client.HTTP, plans []workl
 		var page strings.Builder // goes to stderr as part of the prompt
 		a.planPages(&page, plans)
 		a.Notef("%s", strings.TrimRight(page.String(), "\n"))
-		if err := a.Confirm(c, fmt.Sprintf("The masters' plan will be applied to %s. Continue?", nodesOf(plans))); err != nil {
+		question := fmt.Sprintf("The masters' plan will be applied to %s. Continue?", nodesOf(plans))
+		if err := a.Confirm(c, question); err != nil {
 			return err
 		}
 	}
@@ -639,7 +650,8 @@ func (a *Commands) showNode(c *ucli.Context, conn *client.HTTP, args []string) e
 		return err
 	}
 	return a.Print(n, func(w io.Writer) {
-		if a.NodePage(w, n); n.Lost() || n.Usage == nil || c.Bool("stale") {
+		a.NodePage(w, n)
+		if n.Lost() || n.Usage == nil || c.Bool("stale") {
 			return
 		}
 		s, _ := storage.Get.Call(c.Context, conn, n.ID) // subs and older nodes do not list disks

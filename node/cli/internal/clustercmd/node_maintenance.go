@@ -30,7 +30,8 @@ func (a *Commands) maintain(c *ucli.Context, conn *client.HTTP, arg []string) er
 	if err != nil {
 		return err
 	}
-	n, interactive := found.Value, display.IsTerminal(a.Streams.In)
+	n := found.Value
+	interactive := display.IsTerminal(a.Streams.In)
 	wait := c.Bool("wait") || interactive && !c.IsSet("wait")
 	answer, err := conn.Drain(c.Context, n.ID)
 	switch {
@@ -59,11 +60,14 @@ func (a *Commands) maintain(c *ucli.Context, conn *client.HTTP, arg []string) er
 	}
 	if n.Status != topology.StatusMaintenance || !c.Bool("wait") {
 		if stops := servicesThat(steps, placement.DrainStops); stops != "" && interactive {
-			if err := a.Confirm(c, fmt.Sprintf("This stops %s on %s until you resume the node. Continue?", stops, display.Sanitize(n.Name))); err != nil {
+			question := fmt.Sprintf("This stops %s on %s until you resume the node. Continue?",
+				stops, display.Sanitize(n.Name))
+			if err := a.Confirm(c, question); err != nil {
 				return err
 			}
 		}
-		if n, err = conn.PatchNode(c.Context, n.ID, api.NodePatch{Status: new(topology.StatusMaintenance)}); err != nil {
+		patch := api.NodePatch{Status: new(topology.StatusMaintenance)}
+		if n, err = conn.PatchNode(c.Context, n.ID, patch); err != nil {
 			return err
 		}
 	}
@@ -109,7 +113,8 @@ func (a *Commands) offerMoves(
 		m, err := volume.Move.Call(op.WithProgress(c.Context, shown.Show), conn, volume.MoveRequest{Volume: v.Ref()})
 		shown.Show(op.Progress{})
 		if err != nil {
-			if !slices.Contains([]api.Kind{api.KindConflict, api.KindInvalid, api.KindNotFound, api.KindDenied}, kit.Classify(err).Kind) {
+			refusals := []api.Kind{api.KindConflict, api.KindInvalid, api.KindNotFound, api.KindDenied}
+			if !slices.Contains(refusals, kit.Classify(err).Kind) {
 				return nil, err
 			}
 			a.Notef("Volume %s stays on %s: %s", ref, display.Sanitize(n.Name), display.Sanitize(err.Error()))
@@ -162,11 +167,15 @@ func (a *Commands) followDrain(
 		closed := api.Unavailablef("the master closed the stream before %s was drained", name).WithHint("%s", again)
 		cancel(cmp.Or[error](watchDrain(watching, conn, n, changed), closed))
 	})
-	q, names, printed := api.DrainQuery{Node: n.ID}, map[string]string{}, map[string]string{}
+	q := api.DrainQuery{Node: n.ID}
+	names := map[string]string{}
+	printed := map[string]string{}
 	done := map[string]bool{} // a slot reappears while its stopped container is removed
 	for _, s := range steps {
 		slot := workload.SlotName(s.App, s.Service, s.Slot)
-		q.Follow, names[slot], printed[slot] = append(q.Follow, slot), s.Instance, s.Why
+		q.Follow = append(q.Follow, slot)
+		names[slot] = s.Instance
+		printed[slot] = s.Why
 	}
 	for watching.Err() == nil {
 		select {
@@ -213,7 +222,8 @@ func watchDrain(ctx context.Context, conn *client.HTTP, n topology.Node, changed
 		synced = ch.Type == feed.TypeSynced || synced && ch.Type != feed.TypeReset
 		if ch.Kind == feed.KindNode && ch.Key == n.ID {
 			var now topology.Node
-			if ch.Type == feed.TypeDelete || json.Unmarshal(ch.Object, &now) == nil && now.Status != topology.StatusMaintenance && synced {
+			if ch.Type == feed.TypeDelete ||
+				json.Unmarshal(ch.Object, &now) == nil && now.Status != topology.StatusMaintenance && synced {
 				return api.Conflictf("node %s is no longer in maintenance", display.Sanitize(n.Name))
 			}
 		}

@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// StatusCommand returns `piccolo status`.
 func (a *Commands) StatusCommand() kit.Command {
 	return kit.Command{
 		Path:     "status",
@@ -30,6 +31,7 @@ func (a *Commands) StatusCommand() kit.Command {
 // minFlashUptime is the uptime required before a node reports its writes.
 const minFlashUptime = 10 * time.Minute
 
+// StatusPage writes the text of `piccolo status`.
 func (a *Commands) StatusPage(w io.Writer, st api.Status) {
 	now := st.Self.Now
 	if now.IsZero() {
@@ -144,7 +146,7 @@ func (a *Commands) modeLines(line func(name, format string, args ...any), self a
 	if !self.Attached && self.PlanRevision > 0 {
 		mode += fmt.Sprintf(", plan revision %d", self.PlanRevision)
 		if !self.PlanAsOf.IsZero() {
-			mode += " as of " + display.Before(self.PlanAsOf, now)
+			mode += " as of " + display.AgoInPast(self.PlanAsOf, now)
 		}
 	} else if !self.Attached {
 		mode += ", no plan"
@@ -181,7 +183,8 @@ func (a *Commands) reachedLine(line func(name, format string, args ...any), reac
 
 // nodeCounts formats the number of nodes in each status, in lifecycle order.
 func (a *Commands) nodeCounts(counts map[topology.NodeStatus]int) string {
-	total, parts := 0, []string{}
+	total := 0
+	parts := []string{}
 	for _, s := range topology.Statuses() {
 		if n := counts[s]; n > 0 {
 			total += n

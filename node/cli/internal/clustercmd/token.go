@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// TokenCommands returns the commands below `piccolo token`.
 func (a *Commands) TokenCommands() []kit.Command {
 	return []kit.Command{{
 		Path:  "token",
@@ -80,12 +81,14 @@ func (a *Commands) removeToken(c *ucli.Context, conn *client.HTTP, arg []string)
 	if err := a.Change((*client.HTTP).DeleteAdminToken, "removed", done)(c, conn, arg); err != nil {
 		return err
 	}
-	users.NoteRemainingAccess(op.WithTerminal(c.Context, adapter.TerminalOf(a.Session, c, conn)), conn, auth.Creator{TokenID: arg[0]})
+	ctx := op.WithTerminal(c.Context, adapter.TerminalOf(a.Session, c, conn))
+	users.NoteRemainingAccess(ctx, conn, auth.Creator{TokenID: arg[0]})
 	return nil
 }
 
 func (a *Commands) createToken(c *ucli.Context, conn *client.HTTP, _ []string) error {
-	ttl, role := c.Duration("ttl"), topology.Role(c.String("role"))
+	ttl := c.Duration("ttl")
+	role := topology.Role(c.String("role"))
 	switch {
 	case c.IsSet("ttl") && (ttl < api.MinTokenTTL || ttl > api.MaxTokenTTL):
 		return api.Invalidf("flag --ttl %s is out of range: must be between 1m and %dh (%d days)",
@@ -117,7 +120,8 @@ func (a *Commands) createToken(c *ucli.Context, conn *client.HTTP, _ []string) e
 func (a *Commands) listTokens(c *ucli.Context, conn *client.HTTP, _ []string) error {
 	if c.Bool("admin") {
 		columns := []string{"ID", "USER", "EXPIRES", "AGE", "LAST USED", "USED FROM", "CREATED BY", "DESCRIPTION"}
-		return kit.ShowTable(a.Session, kit.Live((*client.HTTP).AdminTokens), "No admin tokens found.", columns, adminTokenRow)(c, conn, nil)
+		tokens := kit.Live((*client.HTTP).AdminTokens)
+		return kit.ShowTable(a.Session, tokens, "No admin tokens found.", columns, adminTokenRow)(c, conn, nil)
 	}
 	const none = "No join tokens found. Run `piccolo token create` to create one."
 	columns := []string{"ID", "ROLE", "EXPIRES", "USES", "AGE", "LAST USED", "CREATED BY", "DESCRIPTION"}

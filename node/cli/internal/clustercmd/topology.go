@@ -25,6 +25,7 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
+// TopologyCommands returns the commands below `piccolo topology`.
 func (a *Commands) TopologyCommands() []kit.Command {
 	return []kit.Command{{
 		Path:     "topology",
@@ -66,7 +67,8 @@ func (a *Commands) showTopology(c *ucli.Context, conn *client.HTTP, _ []string) 
 	if err != nil {
 		return err
 	}
-	if slices.Contains([]string{"json", "yaml"}, a.Format()) && !c.Bool("all") { // keep the output valid as input for apply
+	// Keep the output valid as input for apply.
+	if slices.Contains([]string{"json", "yaml"}, a.Format()) && !c.Bool("all") {
 		return a.Print(t.Value, nil)
 	}
 	nodes, err := conn.Stale().Nodes(c.Context)
@@ -197,7 +199,10 @@ func (a *Commands) compareTopology(ctx context.Context, conn *client.HTTP, t top
 			t.Revision, now.Revision).
 			WithHint("run `piccolo topology show -o yaml` to get the current configuration")
 	}
-	t.ID, t.MasterNodes, t.SubNodes, t.Revision = now.ID, now.MasterNodes, now.SubNodes, now.Revision
+	t.ID = now.ID
+	t.MasterNodes = now.MasterNodes
+	t.SubNodes = now.SubNodes
+	t.Revision = now.Revision
 	return a.Print(t, func(w io.Writer) {
 		var page bytes.Buffer
 		topologyPage(&page, now)

@@ -21,7 +21,8 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/kit"
 )
 
-func (a *Commands) UiCommand() kit.Command {
+// UICommand returns `piccolo ui`.
+func (a *Commands) UICommand() kit.Command {
 	return kit.Command{
 		Path:  "ui",
 		Usage: "open the web console in this machine's browser",
@@ -82,8 +83,9 @@ func (a *Commands) serveConsole(c *ucli.Context, conn *client.HTTP, session api.
 		BaseContext:       func(net.Listener) context.Context { return c.Context },
 	}
 	defer context.AfterFunc(c.Context, func() { _ = server.Close() })()
-	if err := server.Serve(l); c.Context.Err() == nil {
-		return fmt.Errorf("cannot serve the console: %w", err)
+	serveErr := server.Serve(l)
+	if c.Context.Err() == nil {
+		return fmt.Errorf("cannot serve the console: %w", serveErr)
 	}
 	return nil
 }
@@ -96,7 +98,8 @@ func openBrowser(url string) (page string, err error) {
 		return "", err
 	}
 	defer f.Close()
-	if _, err := fmt.Fprintf(f, `<!doctype html><title>Piccolo</title><meta http-equiv="refresh" content="0;url=%s">`, url); err != nil {
+	const redirect = `<!doctype html><title>Piccolo</title><meta http-equiv="refresh" content="0;url=%s">`
+	if _, err := fmt.Fprintf(f, redirect, url); err != nil {
 		return f.Name(), err
 	}
 	opener := exec.Command("xdg-open", f.Name())

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// AppRunCommand returns `piccolo app run`.
 func (a *Commands) AppRunCommand() kit.Command {
 	return kit.Command{
 		Path:     "app run",
@@ -51,7 +52,13 @@ func (a *Commands) AppRunCommand() kit.Command {
 				if err != nil {
 					return err
 				}
-				return a.runProcess(c, conn, workload.Container{ID: i.Container, Name: i.App + "/" + i.Service, Node: i.Node, NodeName: i.NodeName}, r)
+				original := workload.Container{
+					ID:       i.Container,
+					Name:     i.App + "/" + i.Service,
+					Node:     i.Node,
+					NodeName: i.NodeName,
+				}
+				return a.runProcess(c, conn, original, r)
 			})
 		},
 	}

@@ -25,6 +25,7 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
+// ExecCommand returns `piccolo exec`.
 func (a *Commands) ExecCommand() kit.Command {
 	return kit.Command{
 		Path:     "exec",
@@ -89,9 +90,12 @@ func (a *Commands) exec(c *ucli.Context, conn *client.HTTP, target string, comma
 	return a.runProcess(c, conn, in, workload.ExecRequest{Command: command})
 }
 
-// runProcess completes r from the flags and runs it. It returns a nonzero exit status as an kit.ExitCode error.
+// runProcess completes r from the flags and runs it. It returns a nonzero exit status as a kit.ExitCode error.
 func (a *Commands) runProcess(c *ucli.Context, conn *client.HTTP, in workload.Container, r workload.ExecRequest) error {
-	r.Container, r.Env, r.User, r.WorkDir = in.ID, c.StringSlice("env"), c.String("user"), c.String("workdir")
+	r.Container = in.ID
+	r.Env = c.StringSlice("env")
+	r.User = c.String("user")
+	r.WorkDir = c.String("workdir")
 	r.Stdin, r.TTY = a.attachment(c)
 	t := client.Terminal{Stdin: a.Streams.In, Stdout: a.Streams.Out, Stderr: a.Streams.Err}
 	if r.TTY {
@@ -102,7 +106,8 @@ func (a *Commands) runProcess(c *ucli.Context, conn *client.HTTP, in workload.Co
 		defer restore()
 	}
 	code, err := conn.Exec(c.Context, in.Node, r, t)
-	if known, ok := errors.AsType[*api.Error](err); ok && in.Name != "" && in.NodeName != "" { // the user does not know the IDs
+	// The user does not know the IDs.
+	if known, ok := errors.AsType[*api.Error](err); ok && in.Name != "" && in.NodeName != "" {
 		e := *known
 		e.Message = strings.ReplaceAll(strings.ReplaceAll(e.Message, in.ID, in.Name), in.Node, in.NodeName)
 		return &e
@@ -136,7 +141,8 @@ func (a *Commands) rawTerminal(
 	if err != nil {
 		return nil, fmt.Errorf("cannot put the terminal in raw mode: %w", err)
 	}
-	changed, sizes := make(chan os.Signal, 1), make(chan [2]uint16)
+	changed := make(chan os.Signal, 1)
+	sizes := make(chan [2]uint16)
 	signal.Notify(changed, syscall.SIGWINCH)
 	ctx, cancel := context.WithCancel(ctx)
 	var resizing sync.WaitGroup
@@ -189,22 +195,26 @@ func (a *Commands) target(
 		if err != nil && !kit.NotFound(err) {
 			return none, err
 		}
-		target, instance = app+"/"+service, err == nil
+		target = app + "/" + service
+		instance = err == nil
 	}
 	if instance {
 		if found, err = Instances(list.Value, target); err != nil {
 			return none, err
 		}
 		if len(found) > 1 {
-			states, _ := api.ListInstances.Call(ctx, conn, api.AppQuery{App: found[0].Labels[workload.LabelApp]}) // without them, any instance will do
-			found = Staying(found, states)
+			// Without the states, any instance will do.
+			states, _ := api.ListInstances.Call(ctx, conn, api.AppQuery{App: found[0].Labels[workload.LabelApp]})
+			found = WithoutOutgoing(found, states)
 		}
 	}
 	switch {
 	case len(found) == 0:
 		name := strings.TrimPrefix(target, "/")
 		for _, c := range list.Value {
-			if app, service := c.Labels[workload.LabelApp], c.Labels[workload.LabelService]; app == name && service != "" {
+			app := c.Labels[workload.LabelApp]
+			service := c.Labels[workload.LabelService]
+			if app == name && service != "" {
 				return none, api.Invalidf("%s is an app", topology.Shorten(name)).
 					WithHint("specify one of its services, such as %s/%s", app, service)
 			}
@@ -218,8 +228,8 @@ func (a *Commands) target(
 	return found[0], nil
 }
 
-// Staying omits the containers that an update or rollback is removing, unless there are no others.
-func Staying(found []workload.Container, states []workload.InstanceStatus) []workload.Container {
+// WithoutOutgoing omits the containers that an update or rollback is removing, unless there are no others.
+func WithoutOutgoing(found []workload.Container, states []workload.InstanceStatus) []workload.Container {
 	kept := slices.DeleteFunc(slices.Clone(found), func(c workload.Container) bool {
 		return !slices.ContainsFunc(states, func(i workload.InstanceStatus) bool {
 			return i.ID == c.Labels[workload.LabelInstance] && i.State.Runs() && i.State != workload.StateStopping
@@ -249,11 +259,13 @@ func Instances(list []workload.Container, target string) ([]workload.Container, 
 	var out []workload.Container
 	for _, c := range list {
 		l := c.Labels
-		if c.State == "running" && l[workload.LabelApp] == parts[0] && l[workload.LabelService] == parts[1] && (len(parts) == 2 || slotIs(c, parts[2])) {
+		runsService := c.State == "running" && l[workload.LabelApp] == parts[0] && l[workload.LabelService] == parts[1]
+		if runsService && (len(parts) == 2 || slotIs(c, parts[2])) {
 			out = append(out, c)
 		}
 	}
-	if reachable := slices.DeleteFunc(slices.Clone(out), func(c workload.Container) bool { return c.AsOf != nil }); len(reachable) > 0 {
+	reachable := slices.DeleteFunc(slices.Clone(out), func(c workload.Container) bool { return c.AsOf != nil })
+	if len(reachable) > 0 {
 		out = reachable
 	}
 	slot := func(c workload.Container) int {

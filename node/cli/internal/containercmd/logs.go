@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
+// LogsCommand returns `piccolo logs`.
 func (a *Commands) LogsCommand() kit.Command {
 	return kit.Command{
 		Path:     "logs",
@@ -74,7 +75,8 @@ func (a *Commands) LogsCommand() kit.Command {
 			if err != nil {
 				return err
 			}
-			return a.Request(c, []string{"APP[/SERVICE]", "[SERVICE…]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			names := []string{"APP[/SERVICE]", "[SERVICE…]"}
+			return a.Request(c, names, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 				return a.logs(c, conn, arg, r)
 			})
 		},
@@ -104,7 +106,8 @@ func (a *Commands) logRequest(c *ucli.Context) (r workload.LogRequest, err error
 }
 
 func (a *Commands) logs(c *ucli.Context, conn *client.HTTP, names []string, r workload.LogRequest) error {
-	p, target := &logPrinter{a: a, times: c.Bool("timestamps")}, c.Args().First()
+	p := &logPrinter{a: a, times: c.Bool("timestamps")}
+	target := c.Args().First()
 	var partly bool
 	var err error
 	if node := c.String("node"); node != "" {
@@ -207,7 +210,8 @@ func (a *Commands) otherLogs(
 		return false, err
 	}
 	if len(found) == 1 {
-		r.Container, p.prefix = found[0].ID, false
+		r.Container = found[0].ID
+		p.prefix = false
 		return conn.Logs(c.Context, found[0].Node, r, p.line)
 	}
 	app, service, err := a.FindService(c.Context, conn, name)
@@ -227,7 +231,8 @@ type logPrinter struct {
 }
 
 func (p *logPrinter) line(l workload.LogLine) error {
-	a, out := p.a, p.a.Streams.Out
+	a := p.a
+	out := p.a.Streams.Out
 	if structured, err := a.PrintNext(l); structured {
 		return err
 	}

@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
+// PsCommand returns `piccolo ps`.
 func (a *Commands) PsCommand() kit.Command {
 	return kit.Command{
 		Path:     "ps",
@@ -44,7 +45,7 @@ func (a *Commands) PsCommand() kit.Command {
 			kit.StaleFlag(),
 		},
 		Run: func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			answer, err := kit.ReadState(a.Session, c, conn, func(conn *client.HTTP, ctx context.Context) (client.Answer[[]workload.Container], error) {
+			fetch := func(conn *client.HTTP, ctx context.Context) (client.Answer[[]workload.Container], error) {
 				answer, err := conn.Containers(ctx, arg[0], c.Bool("stats"))
 				if !kit.NotFound(err) {
 					return answer, err
@@ -58,7 +59,8 @@ func (a *Commands) PsCommand() kit.Command {
 					answer.Value = ofApp(answer.Value, target)
 				}
 				return answer, err
-			})
+			}
+			answer, err := kit.ReadState(a.Session, c, conn, fetch)
 			if err != nil {
 				return err
 			}
@@ -73,7 +75,8 @@ func (a *Commands) PsCommand() kit.Command {
 			if len(answer.Value) > 0 {
 				none = "No matching containers are running. Run `piccolo ps -a` to include stopped ones."
 			} else if app := startingApp(c.Context, conn, cmp.Or(arg[0], c.String("app"))); app != "" {
-				none = "No containers are running yet. Run `piccolo app show " + display.Sanitize(app) + "` to see the progress."
+				none = "No containers are running yet. " +
+					"Run `piccolo app show " + display.Sanitize(app) + "` to see the progress."
 			}
 			return a.PrintTable(list, a.containerTable(list, c.Bool("stats")), none)
 		},
@@ -85,8 +88,11 @@ func (a *Commands) PsCommand() kit.Command {
 func startingApp(ctx context.Context, conn *client.HTTP, want string) string {
 	list, _ := conn.Instances(ctx, "") // only for a hint
 	for _, i := range list.Value {
-		starting := i.State == workload.StatePending || i.State == workload.StatePulling || i.State == workload.StateStarting
-		if starting && (want == "" || slices.Contains([]string{i.Node, i.NodeName, i.App, i.App + "/" + i.Service}, want)) {
+		starting := i.State == workload.StatePending ||
+			i.State == workload.StatePulling ||
+			i.State == workload.StateStarting
+		names := []string{i.Node, i.NodeName, i.App, i.App + "/" + i.Service}
+		if starting && (want == "" || slices.Contains(names, want)) {
 			return i.App
 		}
 	}
@@ -137,12 +143,14 @@ func (a *Commands) containerTable(list []workload.Container, stats bool) *kit.Gr
 			started = "as of " + display.Ago(*c.AsOf, a.Now())
 		}
 		image := workload.ImageName(c.Image)
-		cells := []string{c.NodeName, c.Name, image, state, c.Health, strconv.Itoa(c.Restarts), started, portText(c.Ports)}
+		restarts := strconv.Itoa(c.Restarts)
+		cells := []string{c.NodeName, c.Name, image, state, c.Health, restarts, started, portText(c.Ports)}
 		if stats {
 			cells = append(cells, statText(c.Stats)...)
 		}
 		if a.Wide() {
-			cells = append(cells, c.ID[:min(12, len(c.ID))], strconv.Itoa(c.ExitCode), display.Ago(c.CreatedAt, a.Now()))
+			shortID := c.ID[:min(12, len(c.ID))]
+			cells = append(cells, shortID, strconv.Itoa(c.ExitCode), display.Ago(c.CreatedAt, a.Now()))
 		}
 		g.Add(cells...)
 	}
@@ -182,6 +190,7 @@ func statText(s *workload.ContainerStats) []string {
 // topInterval is the refresh interval of top. It keeps the load of collecting metrics low.
 const topInterval = 2 * time.Second
 
+// TopCommand returns `piccolo top`.
 func (a *Commands) TopCommand() kit.Command {
 	return kit.Command{
 		Path:  "top",
@@ -275,7 +284,10 @@ func (a *Commands) topContainers(c *ucli.Context, conn *client.HTTP, target stri
 		return *c.Stats
 	}
 	lean.SortStableFunc(list, func(x, y workload.Container) int {
-		return cmp.Or(cmp.Compare(stats(y).CPUPercent, stats(x).CPUPercent), cmp.Compare(stats(y).MemoryBytes, stats(x).MemoryBytes))
+		return cmp.Or(
+			cmp.Compare(stats(y).CPUPercent, stats(x).CPUPercent),
+			cmp.Compare(stats(y).MemoryBytes, stats(x).MemoryBytes),
+		)
 	})
 	return list, nil
 }
@@ -286,7 +298,8 @@ func (a *Commands) topTable(list []workload.Container) *kit.Grid {
 		Head:    []string{"APP", "SERVICE", "SLOT", "NODE", "CPU", "MEMORY", "LIMIT", "CONTAINER"},
 	}
 	for _, c := range list {
-		slot, limit := c.Labels[workload.LabelSlot], ""
+		slot := c.Labels[workload.LabelSlot]
+		limit := ""
 		if slot == c.Node {
 			slot = ""
 		}
@@ -294,7 +307,16 @@ func (a *Commands) topTable(list []workload.Container) *kit.Grid {
 			limit = display.Size(int64(c.Stats.MemoryLimit))
 		}
 		numbers := statText(c.Stats)
-		g.Add(c.Labels[workload.LabelApp], c.Labels[workload.LabelService], slot, c.NodeName, numbers[0], numbers[1], limit, c.Name)
+		g.Add(
+			c.Labels[workload.LabelApp],
+			c.Labels[workload.LabelService],
+			slot,
+			c.NodeName,
+			numbers[0],
+			numbers[1],
+			limit,
+			c.Name,
+		)
 	}
 	return g
 }

@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// HealthCommand returns `piccolo health`.
 func (a *Commands) HealthCommand() kit.Command {
 	return kit.Command{
 		Path:  "health",
@@ -64,8 +65,15 @@ func (a *Commands) nodeUsageTable(nodes []topology.Node) *kit.Grid {
 		if u.Temperature != nil {
 			temperature = fmt.Sprintf("%.0f °C", *u.Temperature)
 		}
-		g.Add(n.Name, fmt.Sprintf("%.0f%%", u.CPUPercent), fmt.Sprintf("%.2f", u.Load1), fmt.Sprintf("%d MiB (%.0f%%)", u.MemoryUsed, workload.MemoryPercent(*u)),
-			fmt.Sprintf("%.0f%%", u.DiskUsedPercent), temperature, display.Ago(*n.LastHeartbeat, a.Now()))
+		g.Add(
+			n.Name,
+			fmt.Sprintf("%.0f%%", u.CPUPercent),
+			fmt.Sprintf("%.2f", u.Load1),
+			fmt.Sprintf("%d MiB (%.0f%%)", u.MemoryUsed, workload.MemoryPercent(*u)),
+			fmt.Sprintf("%.0f%%", u.DiskUsedPercent),
+			temperature,
+			display.Ago(*n.LastHeartbeat, a.Now()),
+		)
 	}
 	return g
 }
@@ -84,7 +92,10 @@ func (a *Commands) topSince(c *ucli.Context, conn *client.HTTP, node string) err
 	if err != nil {
 		return err
 	}
-	if list = slices.DeleteFunc(list, func(h workload.UsageHistory) bool { return node != "" && h.Name != node && h.Node != node }); len(list) == 0 {
+	list = slices.DeleteFunc(list, func(h workload.UsageHistory) bool {
+		return node != "" && h.Name != node && h.Node != node
+	})
+	if len(list) == 0 {
 		return api.NotFoundf("node %q not found", topology.Shorten(node)).
 			WithHint("with --since, the argument must be a node; run `piccolo node ls` to list the nodes")
 	}
@@ -110,10 +121,14 @@ func (a *Commands) topSince(c *ucli.Context, conn *client.HTTP, node string) err
 
 // MetricCells returns a metric's display name, minimum, mean and maximum, or nil if it has no values.
 func MetricCells(name string, values []*float32) []string {
-	least, most, sum, n := math.Inf(1), math.Inf(-1), 0.0, 0.0
+	least, most := math.Inf(1), math.Inf(-1)
+	var sum, n float64
 	for _, v := range values {
 		if v != nil {
-			least, most, sum, n = min(least, float64(*v)), max(most, float64(*v)), sum+float64(*v), n+1
+			least = min(least, float64(*v))
+			most = max(most, float64(*v))
+			sum += float64(*v)
+			n++
 		}
 	}
 	if n == 0 {

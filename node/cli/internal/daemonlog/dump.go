@@ -80,7 +80,8 @@ func shortDump(all string) string {
 		}
 		one := stuck{state: head[1], frames: dumpCalls(lines[1:]), count: 1}
 		_, _ = fmt.Sscan(head[2], &one.minutes) // absent during the first minute
-		if i := slices.IndexFunc(list, func(s *stuck) bool { return s.state == one.state && s.frames == one.frames }); i >= 0 {
+		sameStack := func(s *stuck) bool { return s.state == one.state && s.frames == one.frames }
+		if i := slices.IndexFunc(list, sameStack); i >= 0 {
 			list[i].count++
 			list[i].minutes = max(list[i].minutes, one.minutes)
 			continue

@@ -38,8 +38,9 @@ type seenWarning struct {
 	dropped        int
 }
 
+// WithoutRepeated wraps h so that a repeated warning is logged once, and then hourly.
 func WithoutRepeated(h slog.Handler) slog.Handler {
-	return repeated{h, "", &seenWarnings{kinds: map[string]*seenWarning{}}}
+	return repeated{Handler: h, seen: &seenWarnings{kinds: map[string]*seenWarning{}}}
 }
 
 func (h repeated) Handle(ctx context.Context, r slog.Record) error {
@@ -92,7 +93,9 @@ func (s *seenWarnings) record(kind string, now time.Time) (dropped int, emit boo
 		w.dropped++
 		return 0, false
 	}
-	dropped, w.dropped, w.reported = w.dropped, 0, now
+	dropped = w.dropped
+	w.dropped = 0
+	w.reported = now
 	return dropped, true
 }
 

@@ -21,6 +21,7 @@ const (
 // DegradedSuffix follows the status of a node that some other nodes cannot reach.
 const DegradedSuffix = "(degraded)"
 
+// StatusColor returns the color of a node's status.
 func StatusColor(s string) Color {
 	word, degraded := strings.CutSuffix(s, " "+DegradedSuffix)
 	switch topology.NodeStatus(word) {
@@ -37,6 +38,7 @@ func StatusColor(s string) Color {
 	return NoColor
 }
 
+// SeverityColor returns the color of the severity of a check or problem.
 func SeverityColor(s string) Color {
 	return map[string]Color{"ok": Green, "error": Red, "warning": Yellow, "skipped": Faint}[s]
 }

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
+// WriteJSON is like EncodeJSON with an indent of two spaces.
 func WriteJSON(w io.Writer, value any) error {
 	return EncodeJSON(w, value, "  ")
 }

@@ -67,6 +67,7 @@ func Overwrite(lines int) string {
 	return strings.Repeat(text.CursorUp.Sprint()+text.EraseLine.Sprint(), lines)
 }
 
+// IsTerminal reports whether stream is a terminal.
 func IsTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))

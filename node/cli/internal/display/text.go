@@ -72,7 +72,7 @@ func Ago(t, now time.Time) string {
 	}
 }
 
-// Age is like ago without the suffix, for AGE columns.
+// Age is like Ago without the suffix, for AGE columns.
 func Age(t, now time.Time) string {
 	if t.IsZero() {
 		return "-"
@@ -80,11 +80,13 @@ func Age(t, now time.Time) string {
 	return Span(max(now.Sub(t), 0))
 }
 
+// OrDash returns s, or a dash if s is empty.
 func OrDash(s string) string { return cmp.Or(s, "-") }
 
+// Size formats a number of bytes.
 func Size(n int64) string { return op.Bytes(n).String() }
 
-// SanitizeLines is like sanitize but preserves line breaks.
+// SanitizeLines is like Sanitize but preserves line breaks.
 func SanitizeLines(s string) string {
 	lines := strings.Split(s, "\n")
 	for i := range lines {
@@ -93,8 +95,15 @@ func SanitizeLines(s string) string {
 	return strings.Join(lines, "\n")
 }
 
-func YesNo(b bool) string { return map[bool]string{true: "yes", false: "no"}[b] }
+// YesNo returns "yes" or "no".
+func YesNo(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "no"
+}
 
+// LabelText formats labels as KEY=VALUE pairs.
 func LabelText(labels map[string]string) string {
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(labels)) {
@@ -107,8 +116,8 @@ func LabelText(labels map[string]string) string {
 // power loss.
 const ClockBehind = "this node's clock is behind"
 
-// Before is like ago for a time that is known to be in the past.
-func Before(t, now time.Time) string {
+// AgoInPast is like Ago for a time that is known to be in the past.
+func AgoInPast(t, now time.Time) string {
 	if t.Sub(now) > time.Second {
 		return t.Local().Format(time.DateTime) + " (" + ClockBehind + ")"
 	}

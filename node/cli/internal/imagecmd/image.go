@@ -32,13 +32,15 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// ImageCommands returns the commands below `piccolo image`.
 func (a *Commands) ImageCommands() []kit.Command {
 	return []kit.Command{{
 		Path:  "image",
 		Usage: "manage images stored in the cluster, without a registry",
 		Help: "Masters store pushed images, and nodes fetch them on demand. " +
 			"All other images are pulled from their registry. " +
-			"Store registry credentials as a secret: printf USER:PASSWORD | piccolo secret create " + workload.RegistrySecret("ghcr.io"),
+			"Store registry credentials as a secret: printf USER:PASSWORD | piccolo secret create " +
+			workload.RegistrySecret("ghcr.io"),
 		Examples: []string{"piccolo image push app:1", "docker save app:1 | piccolo image push -", "piccolo image ls",
 			"piccolo image prune"},
 	}, {
@@ -177,7 +179,8 @@ func chooseImage(list []api.ImageStatus, arg string) (api.ImageStatus, error) {
 	for _, i := range list {
 		byName := err == nil && i.Ref == ref.Tagged() && i.Newest && ref.Digest == ""
 		byDigest := len(arg) >= 6 && strings.HasPrefix(i.Digest, "sha256:"+strings.TrimPrefix(arg, "sha256:"))
-		if byName || byDigest || err == nil && ref.Digest != "" && i.Digest == ref.Digest {
+		byPinnedName := err == nil && ref.Digest != "" && i.Digest == ref.Digest
+		if byName || byDigest || byPinnedName {
 			found = append(found, i)
 		}
 	}
@@ -203,6 +206,7 @@ const (
 	VerifyTimeout = 5 * time.Minute
 )
 
+// Pusher uploads images and their blobs to the cluster.
 type Pusher struct {
 	Session              *kit.Session
 	Conn                 *client.HTTP
@@ -281,8 +285,11 @@ func (p *Pusher) names(i archive.Image, own string) ([]string, error) {
 // archive returns the path of an archive that contains the image. name is set if a local engine exported it.
 func (p *Pusher) archive(ctx context.Context, arg, dir string) (file, name string, err error) {
 	engines := Engines(p.Session)
-	switch info, err := os.Stat(arg); {
-	case p.From == "archive", p.From == "" && (arg == "-" || strings.IndexAny(arg, "/.") == 0 || err == nil && info.Mode().IsRegular()):
+	info, statErr := os.Stat(arg)
+	looksLikePath := arg == "-" || strings.IndexAny(arg, "/.") == 0
+	isFile := statErr == nil && info.Mode().IsRegular()
+	switch {
+	case p.From == "archive", p.From == "" && (looksLikePath || isFile):
 		return p.file(ctx, arg, dir)
 	case p.From != "":
 		engines = slices.DeleteFunc(engines, func(e Engine) bool { return e.Name() != p.From })
@@ -334,6 +341,7 @@ func (p *Pusher) file(ctx context.Context, arg, dir string) (file, name string, 
 	return file, "", err
 }
 
+// SaveTo creates a temporary file in dir, lets fill write it, and returns its path.
 func SaveTo(dir string, fill func(io.Writer) error) (string, error) {
 	f, err := os.CreateTemp(dir, "archive-*")
 	if err != nil {
@@ -344,10 +352,12 @@ func SaveTo(dir string, fill func(io.Writer) error) (string, error) {
 
 // Send uploads an image and registers it under name.
 func (p *Pusher) Send(ctx context.Context, name string, i archive.Image) (status api.ImageStatus, err error) {
-	sent, all := int64(0), i.Size()
+	sent := int64(0)
+	all := i.Size()
 	for try := 1; ; try++ {
 		n, err := p.SendBlobs(ctx, i)
-		if sent += n; err == nil {
+		sent += n
+		if err == nil {
 			status, err = p.Conn.PutImage(ctx, name, i.Digest)
 		}
 		if err == nil {
@@ -373,7 +383,8 @@ func (p *Pusher) SendBlobs(ctx context.Context, i archive.Image) (sent int64, er
 	defer bar.End()
 	for _, b := range i.Blobs {
 		n, err := p.SendBlob(ctx, b, bar)
-		if sent += n; err != nil {
+		sent += n
+		if err != nil {
 			return sent, err
 		}
 	}
@@ -393,7 +404,8 @@ func (p *Pusher) SendBlob(ctx context.Context, b archive.Blob, bar *kit.Progress
 		RandomizationFactor: 0.2,
 		MaxInterval:         25 * p.Pause,
 	}
-	last, idle := int64(-1), 0
+	last := int64(-1)
+	idle := 0
 	var moved time.Time // time of the last progress
 	for {
 		u, err := p.Conn.BlobUpload(ctx, b.Digest)
@@ -402,13 +414,16 @@ func (p *Pusher) SendBlob(ctx context.Context, b archive.Blob, bar *kit.Progress
 		}
 		if err == nil {
 			if u.Offset > last {
-				last, idle, moved = u.Offset, 0, p.Session.Now()
+				last = u.Offset
+				idle = 0
+				moved = p.Session.Now()
 			}
 			if u.Offset == b.Size && p.Session.Now().Sub(moved) < VerifyTimeout {
 				idle = 0
 			}
 			part := io.NewSectionReader(f, u.Offset, b.Size-u.Offset)
-			if u, err = p.Conn.WriteBlob(ctx, b.Digest, u.Offset, b.Size, io.TeeReader(part, bar)); err == nil && u.Complete {
+			u, err = p.Conn.WriteBlob(ctx, b.Digest, u.Offset, b.Size, io.TeeReader(part, bar))
+			if err == nil && u.Complete {
 				return sent + b.Size - max(last, 0), nil
 			}
 		}
@@ -469,12 +484,15 @@ func (p *Pusher) page(w io.Writer, list []api.ImageStatus) {
 			word = "is already in the cluster"
 		}
 		fmt.Fprintf(w, "%s %s: %s, %s, for %s, on %s.\n",
-			display.Sanitize(i.Ref), word, shortDigest(i.Digest), display.Size(i.Size), strings.Join(i.Platforms, ", "), strings.Join(i.HeldBy, ", "))
+			display.Sanitize(i.Ref), word, shortDigest(i.Digest), display.Size(i.Size),
+			strings.Join(i.Platforms, ", "), strings.Join(i.HeldBy, ", "))
 		if len(i.Unfit) > 0 {
-			fmt.Fprintf(w, "It cannot run on %s, which %s a different architecture.\n", display.Sanitize(strings.Join(i.Unfit, ", ")), map[bool]string{
-				true:  "has",
-				false: "have",
-			}[len(i.Unfit) == 1])
+			verb := "have"
+			if len(i.Unfit) == 1 {
+				verb = "has"
+			}
+			fmt.Fprintf(w, "It cannot run on %s, which %s a different architecture.\n",
+				display.Sanitize(strings.Join(i.Unfit, ", ")), verb)
 		}
 	}
 }
@@ -525,7 +543,8 @@ func (p podmanCommand) Has(ctx context.Context, image string) error {
 func (p podmanCommand) Built(ctx context.Context, image string) bool {
 	var tags strings.Builder
 	err := p.run(ctx, &tags, "image", "inspect", "--format", "{{json .RepoTags}}", image)
-	return err == nil && strings.Contains(tags.String(), `"localhost/`) // Podman gives such a name to the images that it builds
+	// Podman gives such a name to the images that it builds.
+	return err == nil && strings.Contains(tags.String(), `"localhost/`)
 }
 
 func (p podmanCommand) Save(ctx context.Context, image string, w io.Writer) error {
@@ -535,7 +554,8 @@ func (p podmanCommand) Save(ctx context.Context, image string, w io.Writer) erro
 func (podmanCommand) run(ctx context.Context, w io.Writer, args ...string) error {
 	var stderr bytes.Buffer
 	c := exec.CommandContext(ctx, "podman", args...)
-	c.Stdout, c.Stderr = w, &stderr
+	c.Stdout = w
+	c.Stderr = &stderr
 	if err := c.Run(); err != nil {
 		return fmt.Errorf("podman %s: %w: %s", args[0], err, strings.TrimSpace(stderr.String()))
 	}
@@ -568,7 +588,10 @@ func (d docker) Has(ctx context.Context, image string) error {
 func (d docker) Built(ctx context.Context, image string) bool {
 	var answer bytes.Buffer
 	var found struct{ RepoDigests []string }
-	return d.inspect(ctx, image, &answer) == nil && json.Unmarshal(answer.Bytes(), &found) == nil && len(found.RepoDigests) == 0
+	if d.inspect(ctx, image, &answer) != nil {
+		return false
+	}
+	return json.Unmarshal(answer.Bytes(), &found) == nil && len(found.RepoDigests) == 0
 }
 
 func (d docker) inspect(ctx context.Context, image string, w io.Writer) error {

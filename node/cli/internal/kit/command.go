@@ -18,14 +18,14 @@ import (
 type Command struct {
 	Path, Args, Usage, Help string
 	Examples                []string
-	// Synopsis replaces args in the help text. A command with only a synopsis validates its own arguments.
+	// Synopsis replaces Args in the help text. A command with only a synopsis validates its own arguments.
 	Synopsis        string
 	Alias, Category string
 	Hidden          bool
 	Flags           []ucli.Flag
-	// Project means that the command sets app.project, and that its APP argument defaults to the project's.
+	// Project means that the command sets Session.Project, and that its APP argument defaults to the project's.
 	Project bool
-	// A Command has run if it needs a server, local if it does not or connects by itself, or neither if it is a group.
+	// A Command has Run if it needs a server, Local if it does not or connects by itself, or neither if it is a group.
 	Run   ServerFunc
 	Local ucli.ActionFunc
 }
@@ -41,14 +41,14 @@ func Live[T any](get func(*client.HTTP, context.Context) (T, error)) Query[T] {
 	return func(c *ucli.Context, conn *client.HTTP, _ []string) (T, error) { return get(conn, c.Context) }
 }
 
-// ByName is like live, and passes the command's first argument.
+// ByName is like Live, and passes the command's first argument.
 func ByName[T any](get func(*client.HTTP, context.Context, string) (T, error)) Query[T] {
 	return func(c *ucli.Context, conn *client.HTTP, args []string) (T, error) {
 		return get(conn, c.Context, args[0])
 	}
 }
 
-// Cached is like live for a command with StaleFlag; see ReadState.
+// Cached is like Live for a command with StaleFlag; see ReadState.
 func Cached[T any](a *Session, get func(*client.HTTP, context.Context) (client.Answer[T], error)) Query[T] {
 	return func(c *ucli.Context, conn *client.HTTP, _ []string) (T, error) {
 		answer, err := ReadState(a, c, conn, get)
@@ -56,7 +56,7 @@ func Cached[T any](a *Session, get func(*client.HTTP, context.Context) (client.A
 	}
 }
 
-// CachedByName is like cached, and passes the command's first argument.
+// CachedByName is like Cached, and passes the command's first argument.
 func CachedByName[T any](
 	a *Session,
 	get func(*client.HTTP, context.Context, string) (client.Answer[T], error),

@@ -98,6 +98,7 @@ func withPort(server string) string {
 	return "https://" + u.Host + ":" + strconv.Itoa(config.DefaultAPIPort)
 }
 
+// DialLocal returns a client for the socket of this machine's daemon.
 func (a *Session) DialLocal() (*client.HTTP, error) {
 	return client.NewHTTP(client.HTTPOptions{Socket: a.Settings.Options().Socket()})
 }
@@ -106,7 +107,10 @@ func (a *Session) DialLocal() (*client.HTTP, error) {
 // unchanged.
 func (a *Session) NoDaemon(err error) error {
 	var known *api.Error
-	if a.Remote || !errors.As(err, &known) || !NotListening(err) || !errors.Is(setup.Member(a.NodeOptions()), datadir.ErrNotMember) {
+	if a.Remote || !errors.As(err, &known) || !NotListening(err) {
+		return err
+	}
+	if !errors.Is(setup.Member(a.NodeOptions()), datadir.ErrNotMember) {
 		return err
 	}
 	if err := a.StorageAbsent(); err != nil {
@@ -123,7 +127,8 @@ func (a *Session) NoDaemon(err error) error {
 
 // NotListening reports whether err means that nothing is listening on the socket.
 func NotListening(err error) bool {
-	return Classify(err).Kind == api.KindUnavailable && (errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist))
+	return Classify(err).Kind == api.KindUnavailable &&
+		(errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist))
 }
 
 var errFound = errors.New("found")
@@ -226,12 +231,13 @@ func (a *Session) Connect(c *ucli.Context, do func(*client.HTTP) error) error {
 	return a.NoDaemon(do(conn))
 }
 
-// Request validates the arguments against names (see positionals) and then connects. If the first argument is an app,
+// Request validates the arguments against names (see Positionals) and then connects. If the first argument is an app,
 // it adds hints to errors about it. In a project, that argument may be omitted, and do then gets no arguments.
 func (a *Session) Request(c *ucli.Context, names []string, do ServerFunc) error {
 	ofApp := len(names) > 0 && strings.HasPrefix(names[0], "APP")
 	if ofApp && !c.Args().Present() && a.Project.App != "" {
-		names, ofApp = nil, false
+		names = nil
+		ofApp = false
 	}
 	args, err := Positionals(c, names...)
 	if err != nil && ofApp && !c.Args().Present() {

@@ -33,6 +33,7 @@ type Contexts struct {
 	Contexts []SavedContext `yaml:"contexts"`
 }
 
+// SavedContext is the login to one cluster.
 type SavedContext struct {
 	Name   string `yaml:"name"`
 	Server string `yaml:"server"`
@@ -47,6 +48,7 @@ type SavedContext struct {
 // localContext is the reserved context name for the local daemon.
 const localContext = "local"
 
+// Find returns the context with the given name.
 func (c Contexts) Find(name string) (SavedContext, bool) {
 	i := slices.IndexFunc(c.Contexts, func(s SavedContext) bool { return s.Name == name })
 	if name == "" || i < 0 {
@@ -99,6 +101,7 @@ func (a *Session) ContextsPath() string {
 	return filepath.Join(dir, "piccolo", "config.yaml")
 }
 
+// ReadContexts reads the user's saved contexts.
 func (a *Session) ReadContexts() (c Contexts, err error) {
 	path := a.ContextsPath()
 	if path == "" {
@@ -114,6 +117,7 @@ func (a *Session) ReadContexts() (c Contexts, err error) {
 	return ParseContexts(path, text)
 }
 
+// ParseContexts parses a contexts file. path is used in errors.
 func ParseContexts(path string, text []byte) (c Contexts, err error) {
 	d := yaml.NewDecoder(bytes.NewReader(text))
 	d.KnownFields(true)
@@ -142,6 +146,7 @@ func lineOf(err error) string {
 	return ""
 }
 
+// WriteContexts atomically replaces the contexts file, which only the user may read.
 func (a *Session) WriteContexts(c Contexts) error {
 	path := a.ContextsPath()
 	if path == "" {
@@ -154,7 +159,8 @@ func (a *Session) WriteContexts(c Contexts) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return fmt.Errorf("cannot write contexts: %w", err)
 	}
-	if err := renameio.WriteFile(path, text, 0o600, renameio.WithTempDir(filepath.Dir(path)), renameio.WithStaticPermissions(0o600)); err != nil {
+	options := []renameio.Option{renameio.WithTempDir(filepath.Dir(path)), renameio.WithStaticPermissions(0o600)}
+	if err := renameio.WriteFile(path, text, 0o600, options...); err != nil {
 		return fmt.Errorf("cannot write contexts: %w", err)
 	}
 	return nil
@@ -168,6 +174,7 @@ type ContextLine struct {
 	Current bool   `json:"current"`
 }
 
+// ContextCommands returns the commands below `piccolo context`.
 func (a *Session) ContextCommands() []Command {
 	return []Command{{
 		Path:  "context",
@@ -207,9 +214,15 @@ func (a *Session) listContexts(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	list, g := []ContextLine{}, &Grid{Session: a, Head: []string{"CURRENT", "NAME", "SERVER", "CLUSTER"}}
+	list := []ContextLine{}
+	g := &Grid{Session: a, Head: []string{"CURRENT", "NAME", "SERVER", "CLUSTER"}}
 	for _, s := range cs.Contexts {
-		list = append(list, ContextLine{s.Name, s.Server, s.Cluster, s.Name == cs.Current})
+		list = append(list, ContextLine{
+			Name:    s.Name,
+			Server:  s.Server,
+			Cluster: s.Cluster,
+			Current: s.Name == cs.Current,
+		})
 		g.Add(map[string]string{cs.Current: "*"}[s.Name], s.Name, s.Server, s.Cluster)
 	}
 	return a.PrintTable(list, g, "No contexts found; commands use the local daemon. "+
@@ -235,6 +248,7 @@ func (a *Session) changeContexts(c *ucli.Context, did string, change func(*Conte
 	return a.PrintLine(op.Outcome{Done: c.Command.Name}, "%s %s.\n", did, c.Args().First())
 }
 
+// LoginCommand returns `piccolo login`.
 func (a *Session) LoginCommand() Command {
 	return Command{
 		Path:  "login",
@@ -245,7 +259,8 @@ func (a *Session) LoginCommand() Command {
 			"The token is verified and then saved to ~/.config/piccolo/config.yaml, readable only by you.",
 		Examples: []string{
 			"piccolo login 10.0.0.1 --token-file admin.token",
-			"ssh pi@10.0.0.1 sudo cat /var/lib/piccolo/admin.token | piccolo login https://10.0.0.1 --token-file - --context farm",
+			"ssh pi@10.0.0.1 sudo cat /var/lib/piccolo/admin.token | " +
+				"piccolo login https://10.0.0.1 --token-file - --context farm",
 		},
 		Flags: []ucli.Flag{
 			&ucli.StringFlag{Name: "token", Usage: "API key or admin `TOKEN` [$PICCOLO_TOKEN]"},
@@ -269,7 +284,8 @@ func (a *Session) login(c *ucli.Context) error {
 			WithHint("use an address such as https://10.0.0.1:7443")
 	}
 	server = withPort(server)
-	if name := c.String("context"); c.IsSet("context") {
+	if c.IsSet("context") {
+		name := c.String("context")
 		if err := topology.ValidateName(name); err != nil || name == localContext {
 			return api.Invalidf("flag --context: invalid context name %q", topology.Shorten(name)).
 				WithHint("use a-z, 0-9 and '-'")

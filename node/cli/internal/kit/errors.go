@@ -24,7 +24,8 @@ import (
 // Classify converts err to an API error with a kind and a hint for the user.
 func Classify(err error) *api.Error {
 	e := classifyCause(err)
-	if dns, ok := errors.AsType[*net.DNSError](err); ok && strings.HasSuffix(strings.TrimSuffix(dns.Name, "."), ".local") {
+	dns, ok := errors.AsType[*net.DNSError](err)
+	if ok && strings.HasSuffix(strings.TrimSuffix(dns.Name, "."), ".local") {
 		local := *e
 		return local.WithHint(".local names cannot be resolved here; " +
 			"use the IP address from `piccolo discover`, " +
@@ -78,7 +79,9 @@ func badToken(err error) *api.Error {
 
 func badAPIToken(err error) *api.Error {
 	return badToken(err).
-		WithHint("copy the whole token again (the initial token is in admin.token in the first master's data directory), or run `piccolo token create --admin` on a master to get a new one")
+		WithHint("copy the whole token again " +
+			"(the initial token is in admin.token in the first master's data directory), " +
+			"or run `piccolo token create --admin` on a master to get a new one")
 }
 
 // network reports whether err is a network error. Checking for net.Error is not enough, because every system call error
@@ -99,25 +102,60 @@ type cause struct {
 func causes() []cause {
 	const check = "run `piccolo check` to see all checks, or `piccolo check --fix` to apply the safe fixes"
 	return []cause{
-		{datadir.ErrMember, api.KindConflict, "run `piccolo status` to see the cluster, or `piccolo leave` to leave it; after `piccolo recover --new-keys`, join with --rekey"},
-		{datadir.ErrLocked, api.KindConflict, ""},
-		{datadir.ErrNotMember, api.KindNotFound, ""},
-		{datadir.ErrNewer, api.KindInternal, "then run `systemctl restart piccolo`"},
-		{discovery.ErrNoneFound, api.KindUnavailable, "check that a master is running on this network and that multicast is allowed (`piccolo discover` lists the masters), or specify the address: piccolo join MASTER"},
-		{backup.ErrNotBundle, api.KindInvalid, "use a file created by `piccolo backup save`, or held/backup.piccolo from a sub's data directory"},
-		{backup.ErrDamaged, api.KindInvalid, "copy the file again, or use another backup; run `piccolo backup ls` on each sub to see which one it holds"},
-		{preflight.ErrNotReady, api.KindUnavailable, check},
-		{readiness.ErrNotReady, api.KindUnavailable, check},
-		{pki.ErrWrongFingerprint, api.KindDenied, "check the address: the token belongs to a different cluster"},
-		{pki.ErrOtherCluster, api.KindDenied, "check the address: the token or API key belongs to a different cluster"},
-		{pki.ErrRevoked, api.KindDenied, "this node was removed; run `piccolo leave` on it, then join again"},
-		{pki.ErrNotAMaster, api.KindUnavailable, "specify the address of a master"},
-		{pki.ErrNotPiccolo, api.KindUnavailable, "check the address; masters listen on port 7443"},
-		{pki.ErrClock, api.KindUnavailable, "set the clock: timedatectl set-ntp true"},
-		{pki.ErrExpired, api.KindUnavailable, ""},
-		{fs.ErrPermission, api.KindDenied, "run this as root"},
-		{syscall.EROFS, api.KindUnavailable, "run `piccolo check` to see how to make the file system writable again"},
-		{topology.ErrInvalid, api.KindInvalid, ""},
+		{
+			target: datadir.ErrMember,
+			kind:   api.KindConflict,
+			hint: "run `piccolo status` to see the cluster, or `piccolo leave` to leave it; " +
+				"after `piccolo recover --new-keys`, join with --rekey",
+		},
+		{target: datadir.ErrLocked, kind: api.KindConflict},
+		{target: datadir.ErrNotMember, kind: api.KindNotFound},
+		{target: datadir.ErrNewer, kind: api.KindInternal, hint: "then run `systemctl restart piccolo`"},
+		{
+			target: discovery.ErrNoneFound,
+			kind:   api.KindUnavailable,
+			hint: "check that a master is running on this network and that multicast is allowed " +
+				"(`piccolo discover` lists the masters), or specify the address: piccolo join MASTER",
+		},
+		{
+			target: backup.ErrNotBundle,
+			kind:   api.KindInvalid,
+			hint:   "use a file created by `piccolo backup save`, or held/backup.piccolo from a sub's data directory",
+		},
+		{
+			target: backup.ErrDamaged,
+			kind:   api.KindInvalid,
+			hint: "copy the file again, or use another backup; " +
+				"run `piccolo backup ls` on each sub to see which one it holds",
+		},
+		{target: preflight.ErrNotReady, kind: api.KindUnavailable, hint: check},
+		{target: readiness.ErrNotReady, kind: api.KindUnavailable, hint: check},
+		{
+			target: pki.ErrWrongFingerprint,
+			kind:   api.KindDenied,
+			hint:   "check the address: the token belongs to a different cluster",
+		},
+		{
+			target: pki.ErrOtherCluster,
+			kind:   api.KindDenied,
+			hint:   "check the address: the token or API key belongs to a different cluster",
+		},
+		{
+			target: pki.ErrRevoked,
+			kind:   api.KindDenied,
+			hint:   "this node was removed; run `piccolo leave` on it, then join again",
+		},
+		{target: pki.ErrNotAMaster, kind: api.KindUnavailable, hint: "specify the address of a master"},
+		{target: pki.ErrNotPiccolo, kind: api.KindUnavailable, hint: "check the address; masters listen on port 7443"},
+		{target: pki.ErrClock, kind: api.KindUnavailable, hint: "set the clock: timedatectl set-ntp true"},
+		{target: pki.ErrExpired, kind: api.KindUnavailable},
+		{target: fs.ErrPermission, kind: api.KindDenied, hint: "run this as root"},
+		{
+			target: syscall.EROFS,
+			kind:   api.KindUnavailable,
+			hint:   "run `piccolo check` to see how to make the file system writable again",
+		},
+		{target: topology.ErrInvalid, kind: api.KindInvalid},
 	}
 }
 

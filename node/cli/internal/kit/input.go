@@ -37,7 +37,8 @@ func (a *Session) ReadPassword() (string, error) {
 	for i, prompt := range []string{"Password: ", "Confirm password: "} {
 		fmt.Fprint(a.Streams.Err, prompt)
 		text, err := term.ReadPassword(int(f.Fd()))
-		if a.Notef(""); err != nil {
+		a.Notef("")
+		if err != nil {
 			return "", fmt.Errorf("cannot read the password: %w", err)
 		}
 		typed[i] = string(text)
@@ -63,7 +64,8 @@ func CheckMaster(master string) error {
 		if err := settings.CheckPort(port); err != nil {
 			return bad(err.Error())
 		}
-	} else if inner, ok := strings.CutPrefix(master, "["); ok && strings.HasSuffix(inner, "]") && strings.Contains(inner, ":") {
+	} else if inner, ok := strings.CutPrefix(master, "["); ok &&
+		strings.HasSuffix(inner, "]") && strings.Contains(inner, ":") {
 		host = strings.TrimSuffix(inner, "]")
 	} else if strings.Count(master, ":") == 1 || strings.ContainsAny(master, "[]") {
 		return bad("the port is missing or not a number")
@@ -75,12 +77,16 @@ func CheckMaster(master string) error {
 		return bad("the host name is longer than 253 characters")
 	case net.ParseIP(strings.SplitN(host, "%", 2)[0]) != nil:
 		return nil
-	case strings.ContainsFunc(host, func(r rune) bool {
-		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '.' || r == '_')
-	}):
+	case strings.ContainsFunc(host, invalidInHostName):
 		return bad("must be an IP address or a host name")
 	}
 	return nil
+}
+
+func invalidInHostName(r rune) bool {
+	letter := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z'
+	digit := r >= '0' && r <= '9'
+	return !letter && !digit && !strings.ContainsRune("-._", r)
 }
 
 // LabelPatch returns a JSON merge patch for labels.
@@ -131,7 +137,8 @@ func ParseLabels(list []string, removal bool) (set map[string]string, remove []s
 
 // ReadToken reads a token from --token, --token-file or PICCOLO_TOKEN. The file "-" is standard input.
 func (a *Session) ReadToken(c *ucli.Context) (string, error) {
-	token, file := c.String("token"), c.String("token-file")
+	token := c.String("token")
+	file := c.String("token-file")
 	switch {
 	case c.IsSet("token") && c.IsSet("token-file"):
 		return "", api.Invalidf("use either --token or --token-file")
@@ -176,6 +183,7 @@ func ReadSecret(what, file string, limit int64) ([]byte, error) {
 	return nil, e
 }
 
+// ErrNoToken means that ReadToken found no token.
 var ErrNoToken = errors.New("a token is required")
 
 // maxToken is the maximum size of a token in bytes.
@@ -209,6 +217,7 @@ func (a *Session) ReadFile(path string) ([]byte, error) {
 	return content, nil
 }
 
+// YesFlag returns the flag that makes Confirm succeed without a prompt.
 func YesFlag() ucli.Flag {
 	return &ucli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not prompt for confirmation"}
 }
@@ -270,7 +279,8 @@ func parseWhen(text string, now time.Time) (time.Time, error) {
 	if t, err := time.Parse(time.RFC3339Nano, text); err == nil {
 		return t, nil
 	}
-	for _, layout := range []string{time.DateTime, "2006-01-02 15:04", "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
+	layouts := []string{time.DateTime, "2006-01-02 15:04", "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly}
+	for _, layout := range layouts {
 		if t, err := time.ParseInLocation(layout, text, time.Local); err == nil {
 			return t, nil
 		}

@@ -40,6 +40,7 @@ func (a *Session) Step(text string) {
 // FormatDot is the Graphviz output format.
 const FormatDot = "dot"
 
+// Wide reports whether the output format is wide.
 func (a *Session) Wide() bool { return a.Format() == "wide" }
 
 // Format returns the output format, or "table" until the settings are resolved.
@@ -66,7 +67,7 @@ func (a *Session) Print(value any, page func(io.Writer)) error {
 	return nil
 }
 
-// PrintLine is like print for a result whose text form is a single message. It sanitizes the strings in args.
+// PrintLine is like Print for a result whose text form is a single message. It sanitizes the strings in args.
 func (a *Session) PrintLine(value any, format string, args ...any) error {
 	for i, arg := range args {
 		if text, ok := arg.(string); ok {
@@ -90,7 +91,7 @@ func (a *Session) PrintNext(value any) (structured bool, err error) {
 	return false, nil
 }
 
-// PrintTable is like print for a list. If the table is empty, it also prints none to stderr.
+// PrintTable is like Print for a list. If the table is empty, it also prints none to stderr.
 func (a *Session) PrintTable(value any, g *Grid, none string) error {
 	err := a.Print(value, g.Write)
 	if f := a.Format(); err == nil && len(g.Rows) == 0 && f != "json" && f != "yaml" {
@@ -99,6 +100,7 @@ func (a *Session) PrintTable(value any, g *Grid, none string) error {
 	return err
 }
 
+// Grid is a table for text output.
 type Grid struct {
 	Session *Session
 	Head    []string
@@ -107,6 +109,7 @@ type Grid struct {
 	Tint map[int]func(value string) display.Color
 }
 
+// Add appends a row.
 func (g *Grid) Add(cells ...string) {
 	for i := range cells {
 		cells[i] = display.OrDash(display.Sanitize(cells[i]))
@@ -114,7 +117,7 @@ func (g *Grid) Add(cells ...string) {
 	g.Rows = append(g.Rows, cells)
 }
 
-// AddValues is like add for the cells of op.Output.
+// AddValues is like Add for the cells of op.Output.
 func (g *Grid) AddValues(values ...any) {
 	cells := make([]string, len(values))
 	for i, value := range values {
@@ -126,6 +129,7 @@ func (g *Grid) AddValues(values ...any) {
 	g.Add(cells...)
 }
 
+// Cell formats a value of op.Output as text.
 func (g *Grid) Cell(value any) (joined string) {
 	switch v := value.(type) {
 	case time.Time:
@@ -156,7 +160,8 @@ func (g *Grid) Write(w io.Writer) {
 	t := table.NewWriter()
 	style := table.StyleDefault
 	style.Options = table.OptionsNoBordersAndSeparators
-	style.Box.PaddingLeft, style.Box.PaddingRight = "", "   "
+	style.Box.PaddingLeft = ""
+	style.Box.PaddingRight = "   "
 	t.SetStyle(style)
 	row := func(cells []string, tint map[int]func(string) display.Color) table.Row {
 		out := make(table.Row, len(cells))
@@ -177,6 +182,7 @@ func (g *Grid) Write(w io.Writer) {
 	}
 }
 
+// PrintOutput prints the result of a feature's command in the selected format.
 func (a *Session) PrintOutput(out op.Output) error {
 	if out.Page == nil && out.Columns != nil && out.Text != "" && len(out.Rows) == 0 {
 		return a.PrintTable(out.Value, a.gridOf(out), display.Sanitize(out.Text))

@@ -24,7 +24,8 @@ type StepPrinter struct {
 func (s *StepPrinter) Show(p op.Progress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	terminal, next := s.Session.IsTerminal(s.Session.Streams.Err), p.Text != s.step
+	terminal := s.Session.IsTerminal(s.Session.Streams.Err)
+	next := p.Text != s.step
 	if next && terminal && s.step != "" {
 		s.Session.Notef("")
 	}
@@ -63,6 +64,7 @@ func (p *Progress) Write(b []byte) (int, error) {
 	return n, err
 }
 
+// End terminates the progress line, if one was shown.
 func (p *Progress) End() {
 	if !p.shown.IsZero() {
 		p.Session.Notef("")

@@ -21,6 +21,7 @@ type project struct {
 	Explicit bool
 }
 
+// ProjectHelp is added to the help of the commands that use a project.
 const ProjectHelp = "In a Compose project's directory or below it, or after `piccolo -f FILE` or `piccolo -p NAME`, " +
 	"uses that project."
 
@@ -29,7 +30,8 @@ const ProjectHelp = "In a Compose project's directory or below it, or after `pic
 func ProjectFlags(deploy bool) []ucli.Flag {
 	var f, p []string
 	if deploy {
-		f, p = []string{"f"}, []string{"p"}
+		f = []string{"f"}
+		p = []string{"p"}
 	}
 	return []ucli.Flag{
 		&ucli.StringSliceFlag{
@@ -85,7 +87,7 @@ func (a *Session) ComposeOptions(c *ucli.Context) compose.Options {
 	}
 }
 
-// FindProject sets a.project. A broken project in the working directory is no error, because the arguments may not need
+// FindProject sets a.Project. A broken project in the working directory is no error, because the arguments may not need
 // it.
 func (a *Session) FindProject(c *ucli.Context) error {
 	for _, name := range []string{"file", "project-name", "project-directory"} {
@@ -129,7 +131,8 @@ func (a *Session) FindService(ctx context.Context, conn *client.HTTP, name strin
 		service = name
 	}
 	if service != "" {
-		if apps, _ := appsWith(ctx, conn, service); a.Project.Explicit || slices.Contains(apps, a.Project.App) { // appWith reports the error
+		// appWith reports the error.
+		if apps, _ := appsWith(ctx, conn, service); a.Project.Explicit || slices.Contains(apps, a.Project.App) {
 			return a.Project.App, service, nil
 		}
 	}
@@ -140,6 +143,7 @@ func (a *Session) FindService(ctx context.Context, conn *client.HTTP, name strin
 	return app, name, err
 }
 
+// Environment returns the environment variables, for interpolation in Compose files.
 func (a *Session) Environment() map[string]string {
 	env := map[string]string{}
 	for _, line := range a.Env.All() {

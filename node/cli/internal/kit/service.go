@@ -67,6 +67,7 @@ func NotVisible(err error) bool {
 	return NotFound(err) || err != nil && Classify(err).Kind == api.KindDenied
 }
 
+// NotFound reports whether err is of the kind api.KindNotFound.
 func NotFound(err error) bool { return err != nil && Classify(err).Kind == api.KindNotFound }
 
 // explainApp adds a hint to a not-found error if word names a service instead of an app.
@@ -129,8 +130,11 @@ func (a *Session) Qualify(ctx context.Context, conn *client.HTTP, name string) (
 // APP-SERVICE-SLOT.
 func Named(list []workload.Container, word string) (found []workload.Container) {
 	for _, c := range list {
-		app, inCompose := c.Labels[workload.LabelApp], c.Labels[workload.LabelApp]+"-"+c.Labels[workload.LabelService]+"-"+c.Labels[workload.LabelSlot]
-		if c.Name == word || len(word) >= 4 && strings.HasPrefix(c.ID, word) || app != "" && c.State == "running" && inCompose == word {
+		app := c.Labels[workload.LabelApp]
+		composeName := app + "-" + c.Labels[workload.LabelService] + "-" + c.Labels[workload.LabelSlot]
+		byID := len(word) >= 4 && strings.HasPrefix(c.ID, word)
+		byComposeName := app != "" && c.State == "running" && composeName == word
+		if c.Name == word || byID || byComposeName {
 			found = append(found, c)
 		}
 	}

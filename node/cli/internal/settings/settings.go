@@ -46,7 +46,8 @@ func Table() []Setting {
 		return Setting{Name: name, Usage: usage, Value: strconv.Itoa(value), Check: CheckPort, Node: true}
 	}
 	choice := func(s Setting, words ...string) Setting {
-		s.Words, s.Check = words, oneOf(words)
+		s.Words = words
+		s.Check = oneOf(words)
 		return s
 	}
 	return []Setting{
@@ -89,10 +90,16 @@ func Table() []Setting {
 		},
 		{Name: "server", Usage: "`URL` to connect to: https://HOST:7443 or unix:///PATH", Check: CheckServer},
 		{Name: "cluster", Usage: "`NAME` of the child cluster to act on", Check: topology.ValidateName},
-		choice(Setting{Name: "output", Alias: "o", Usage: "output `FORMAT`: table, wide, json, yaml", Value: "table"}, "table", "wide", "json", "yaml"),
+		choice(
+			Setting{Name: "output", Alias: "o", Usage: "output `FORMAT`: table, wide, json, yaml", Value: "table"},
+			"table", "wide", "json", "yaml",
+		),
 		choice(Setting{Name: "log-level", Usage: "log `LEVEL` of this node: debug, info, warn or error; " +
 			"overrides the level set in the cluster (see piccolo node log-level)", Node: true}, LogLevels()...),
-		choice(Setting{Name: "log-format", Usage: "log `FORMAT`: text or json", Value: "text", Node: true}, "text", "json"),
+		choice(
+			Setting{Name: "log-format", Usage: "log `FORMAT`: text or json", Value: "text", Node: true},
+			"text", "json",
+		),
 		{
 			Name:   "podman-root",
 			Usage:  "`DIR` of Podman's storage",
@@ -112,14 +119,18 @@ func Table() []Setting {
 	}
 }
 
+// LogLevels returns the values of the setting log-level.
 func LogLevels() []string { return []string{"debug", "info", "warn", "error"} }
 
+// Env returns the name of the setting's environment variable.
 func (s Setting) Env() string {
 	return "PICCOLO_" + strings.ToUpper(strings.ReplaceAll(s.Name, "-", "_"))
 }
 
+// Key returns the setting's key in the configuration file.
 func (s Setting) Key() string { return strings.ReplaceAll(s.Name, "-", "_") }
 
+// Flag returns the setting's global flag.
 func (s Setting) Flag() ucli.Flag {
 	f := &ucli.StringFlag{Name: s.Name, Usage: s.Usage + " [$" + s.Env() + "]", DefaultText: s.Value, Hidden: s.Hidden}
 	if s.Alias != "" {
@@ -157,7 +168,8 @@ func Resolve(flag, lookup func(string) (string, bool)) (Values, error) {
 	for _, s := range table {
 		value, origin := layered(s)
 		if f, ok := file[s.Key()]; ok && origin == "" {
-			value, origin = f.Value, fmt.Sprintf("%s:%d: %s", path, f.Line, s.Key())
+			value = f.Value
+			origin = fmt.Sprintf("%s:%d: %s", path, f.Line, s.Key())
 		}
 		if value != s.Value { // a default is always valid, even if it is empty
 			if err := s.Check(value); err != nil {
@@ -192,6 +204,7 @@ func (s Values) Changed() map[string]string {
 	return out
 }
 
+// CheckPort returns an error unless v is a port number.
 func CheckPort(v string) error {
 	if n, err := strconv.Atoi(v); err != nil || n < 1 || n > 65535 {
 		return fmt.Errorf("invalid port %q: must be between 1 and 65535", topology.Shorten(v))
@@ -282,6 +295,7 @@ func ReadFile(path string, named bool) (map[string]Entry, error) {
 	return ParseFile(path, text)
 }
 
+// ReadBounded is like ReadAll for the file at path.
 func ReadBounded(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
