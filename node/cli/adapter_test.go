@@ -80,8 +80,8 @@ func servePets(b *bench) {
 	b.serveWith(mux)
 }
 
-// TestFeatureCommands checks that a command declared as data behaves like a hand-written one.
-func TestFeatureCommands(t *testing.T) {
+// TestFeatureCommandsActLikeBuiltInOnes checks that a command declared as data behaves like a hand-written one.
+func TestFeatureCommandsActLikeBuiltInOnes(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	servePets(b)

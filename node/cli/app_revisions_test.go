@@ -44,7 +44,7 @@ func TestDiffOmitsTheConstraintsOfImages(t *testing.T) {
 			return workload.Image{Digest: "sha256:1", Platforms: platforms}, true
 		}, nil)
 		if d := compose.Diff(written, pinned); len(d) != 1 || d[0].Key != "services.web.image" {
-			t.Errorf("%v: %+v", platforms, d)
+			t.Errorf("platforms %v: diff = %+v, want only services.web.image", platforms, d)
 		}
 	}
 }

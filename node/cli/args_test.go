@@ -18,7 +18,7 @@ func testProgram() *ucli.App {
 	return newApp(Streams{In: strings.NewReader(""), Out: io.Discard, Err: io.Discard}, Environment{Build: Build{Version: "v1"}}).program()
 }
 
-func TestArrange(t *testing.T) {
+func TestArrangePutsFlagsBeforeArguments(t *testing.T) {
 	for _, tc := range []struct{ name, in, want string }{
 		{"bool with value", "node rm board-2 --yes=false", "node rm --yes=false -- board-2"},
 		{"value like a command", "node label x a=b --output json", "--output json node label -- x a=b"},
@@ -51,7 +51,7 @@ func TestArrange(t *testing.T) {
 	}
 }
 
-func TestArrangeRefuses(t *testing.T) {
+func TestArrangeRejectsInvalidLines(t *testing.T) {
 	for in, want := range map[string]string{
 		"joni m":                           `unknown command "joni" for "piccolo" (did you mean "join"? Otherwise see: piccolo --help)`,
 		"node lss":                         `unknown command "lss" for "piccolo node" (did you mean "ls"? Otherwise see: piccolo node --help)`,
@@ -75,7 +75,7 @@ func TestArrangeRefuses(t *testing.T) {
 			t.Errorf("%s: kind %s", in, kit.Classify(err).Kind)
 		}
 		if strings.Contains(err.Error(), "secret") {
-			t.Errorf("%s: the value of an unknown flag is told: %v", in, err)
+			t.Errorf("%s: the error reveals the value of an unknown flag: %v", in, err)
 		}
 	}
 }
@@ -173,7 +173,7 @@ func TestArrangeFindsTheOneOrder(t *testing.T) {
 		in := d.shuffle(t)
 		got, err := arrange(program, in)
 		if err != nil {
-			t.Fatalf("%q: %v", in, err)
+			t.Fatalf("arrange(%q) failed: %v", in, err)
 		}
 		if diff := cmp.Diff(d.canonical(), got); diff != "" {
 			t.Fatalf("%q (-want +got)\n%s", in, diff)
@@ -200,7 +200,7 @@ func TestArrangeLosesNothing(t *testing.T) {
 		}
 		helps := slices.Contains([]string{"--help", "-h"}, out[len(out)-1]) // help drops the arguments
 		if diff := cmp.Diff(kept(in), kept(out)); diff != "" && !helps {
-			t.Fatalf("%q → %q\n%s", in, out, diff)
+			t.Fatalf("arrange(%q) = %q, which changes the arguments (-want +got):\n%s", in, out, diff)
 		}
 		again, err := arrange(program, out)
 		if err != nil || !slices.Equal(again, out) {

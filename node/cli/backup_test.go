@@ -49,7 +49,7 @@ func TestBackupToStandardOutput(t *testing.T) {
 }
 
 // A truncated download fails and keeps the existing file.
-func TestBackupTruncated(t *testing.T) {
+func TestTruncatedBackupKeepsExistingFile(t *testing.T) {
 	b := newBench(t)
 	b.serve()
 	file := filepath.Join(b.dir, "farm.piccolo")
@@ -59,7 +59,7 @@ func TestBackupTruncated(t *testing.T) {
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("%v: %v", info.Mode(), err)
+		t.Errorf("mode of the backup = %v (%v), want 0600", info.Mode(), err)
 	}
 	b.daemon.broken = true
 	b.want(5, b.do(t.Context(), "backup", "save", file), "", "the backup download is incomplete")
@@ -76,7 +76,7 @@ func TestBackupTruncated(t *testing.T) {
 }
 
 // An existing key file is never overwritten, because it may decrypt other backups.
-func TestBackupKey(t *testing.T) {
+func TestBackupKeyNeverOverwritesAFile(t *testing.T) {
 	b := newBench(t)
 	b.serve()
 	file := filepath.Join(b.dir, "recovery.key")
@@ -88,7 +88,7 @@ func TestBackupKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	if reported, want := <-b.daemon.last, "key "+key.Recipient()+" false"; reported != want {
-		t.Errorf("the master was told %q, want %q", reported, want)
+		t.Errorf("the master received %q, want %q", reported, want)
 	}
 	text, _ := os.ReadFile(file)
 	b.want(2, b.do(t.Context(), "backup", "key", "--replace", file), "", "file exists")
@@ -101,7 +101,7 @@ func TestBackupKey(t *testing.T) {
 }
 
 // A restore checks for its key and backup file before it changes the machine.
-func TestBackupRestore(t *testing.T) {
+func TestRestoreChecksItsInputFirst(t *testing.T) {
 	b := newBench(t)
 	file, keyFile := filepath.Join(b.dir, "farm.piccolo"), filepath.Join(b.dir, "recovery.key")
 	bundle, err := b.daemon.bundle()
@@ -123,7 +123,7 @@ func TestBackupRestore(t *testing.T) {
 		b.booted, b.in, b.daemon.key = true, string(bundle), key
 		b.want(0, b.do(t.Context(), "backup", "restore", from, "--key", keyFile, "--name", "board-1"), "Cluster farm (c-0123456789ab) restored", "", "restore", "install", "start", "reload")
 		if b.restored.Key.Recipient() != b.daemon.key.Recipient() || b.restored.Name != "board-1" {
-			t.Errorf("it is told %v", b.restored)
+			t.Errorf("unexpected options for the restore: %v", b.restored)
 		}
 	}
 }
@@ -144,7 +144,7 @@ func (b *bench) restore(_ context.Context, o setup.RestoreOptions) (setup.Restor
 }
 
 // With the key, verify also finds damage that the outer checksum cannot show.
-func TestBackupVerify(t *testing.T) {
+func TestVerifyWithKeyFindsInnerDamage(t *testing.T) {
 	b := newBench(t)
 	bundle, err := b.daemon.bundle()
 	if err != nil {
@@ -192,7 +192,7 @@ func TestBackupKeepsRecoveryKey(t *testing.T) {
 }
 
 // Once the data is restored, Ctrl-C must not leave the node without a daemon or the user without instructions.
-func TestBackupRestoreInterruptedLate(t *testing.T) {
+func TestLateInterruptStillFinishesRestore(t *testing.T) {
 	for _, booted := range []bool{true, false} {
 		b := newBench(t)
 		bundle, err := b.daemon.bundle()

@@ -11,7 +11,7 @@ import (
 )
 
 // A recorded time in the future is shown as a clock error.
-func TestBefore(t *testing.T) {
+func TestFutureTimeIsShownAsClockError(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC)
 	if got := display.AgoInPast(now.Add(-3*time.Hour), now); got != "3h ago" {

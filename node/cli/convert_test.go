@@ -2,7 +2,7 @@ package cli
 
 import "testing"
 
-func TestConvert(t *testing.T) {
+func TestConvertAcceptsOnlyManifests(t *testing.T) {
 	for _, c := range []struct {
 		input    string
 		code     int

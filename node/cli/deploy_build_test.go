@@ -64,7 +64,7 @@ services:
 }
 
 // A build is rejected if no node could run the image.
-func TestBuildForOtherMachines(t *testing.T) {
+func TestBuildMustFitSomeNode(t *testing.T) {
 	for _, c := range []struct {
 		platform string
 		nodes    []string
@@ -84,7 +84,7 @@ func TestBuildForOtherMachines(t *testing.T) {
 }
 
 // If a node cannot pull an image that exists only locally, the error says how to push it.
-func TestImageOnlyHere(t *testing.T) {
+func TestLocalImageGetsHint(t *testing.T) {
 	podmanScript(t, "")
 	docker := "unix://" + filepath.Join(t.TempDir(), "docker.sock") // never the real Docker
 	a := newApp(Streams{}, Environment{Lookup: func(name string) (string, bool) { return docker, name == "DOCKER_HOST" }})
@@ -98,7 +98,7 @@ func TestImageOnlyHere(t *testing.T) {
 	made.Container, other.Image, known.Image = "0123", "other:1", "app:1@sha256:"+strings.Repeat("0", 64)
 	for _, i := range []workload.InstanceStatus{made, other, known, pulled, full} {
 		if err := a.apps.CheckLocalOnly(t.Context(), d, i); err != nil {
-			t.Errorf("%+v: %v", i, err)
+			t.Errorf("CheckLocalOnly(%+v) = %v, want nil", i, err)
 		}
 	}
 }

@@ -30,7 +30,7 @@ func TestDeployPinsBindMounts(t *testing.T) {
 			t.Errorf("%s: %s, want %s", c.app, got, c.reported)
 		}
 		if _, err := os.Stat(filepath.Join(b.dir, c.app)); (err == nil) != c.made {
-			t.Errorf("%s: %v", c.app, err)
+			t.Errorf("directory of app %s: stat returned %v; want it to exist: %t", c.app, err, c.made)
 		}
 	}
 }

@@ -58,7 +58,7 @@ func TestNotes(t *testing.T) {
 		a.Settings = settings.Values{"output": output}
 		a.apps.PrintNotes(all)
 		if lines := strings.Count(out.String(), "\n"); !strings.HasPrefix(out.String(), want) || output == "table" && lines != 2 || output == "wide" && lines != len(all) {
-			t.Errorf("%s:\n%s", output, &out)
+			t.Errorf("notes with -o %s:\n%s\nwant the prefix %q, and 2 lines (all notes if wide)", output, &out, want)
 		}
 	}
 }
@@ -73,7 +73,7 @@ func TestScaleOfAStoppedApp(t *testing.T) {
 }
 
 // A master that has just started lists no apps yet. That must not be reported as a removed app.
-func TestDeployThroughARestart(t *testing.T) {
+func TestDeploySurvivesAMasterRestart(t *testing.T) {
 	f := newFakeServer()
 	for app, want := range map[string]string{"shop": "", "gone": "app gone was removed in the meantime"} {
 		var asked atomic.Int64
@@ -105,7 +105,7 @@ func TestDeployThroughARestart(t *testing.T) {
 		defer cancel()
 		st, err := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}).apps.FollowApp(ctx, b.client(), api.Deployment{App: app, Revision: 2})
 		if got := fmt.Sprint(err); want == "" && (err != nil || st.State != workload.AppRunning) || want != "" && got != want {
-			t.Errorf("%s: %+v, %v", app, st, err)
+			t.Errorf("following %s returned %+v, %v; want the error %q, or Running if that is empty", app, st, err, want)
 		}
 	}
 }
@@ -157,7 +157,7 @@ func TestPublishedVerdictIsFinal(t *testing.T) {
 }
 
 // A page is cut to the terminal's size; otherwise the next one could not overwrite it.
-func TestPagesFit(t *testing.T) {
+func TestPagesAreCutToTheTerminal(t *testing.T) {
 	t.Parallel()
 	page := "SERVICE   REASON\nweb       \x1b[31mit ended\x1b[0m with exit code 3\ndb        -\ncache     -\n"
 	for _, c := range []struct {

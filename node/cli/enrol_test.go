@@ -211,10 +211,10 @@ func TestInitUnderSystemd(t *testing.T) {
 	code := b.do(t.Context(), "init", "--advertise", "10.0.0.1:7500", "--name", "board-1", "--label", "a=b", "--log-level", "debug")
 	b.want(0, code, "\npiccolo join 10.0.0.1:7443 --token pic1.a.b.c\n", "", "init", "install", "start", "reload")
 	if !strings.Contains(b.out.String(), "Ready after ") || b.err.Len() > 0 {
-		t.Errorf("%s%s", b.out.String(), b.err.String())
+		t.Errorf("stdout = %q, stderr = %q; want the time until ready, and an empty stderr", b.out.String(), b.err.String())
 	}
 	if b.init.APIPort != 7500 || b.init.Advertise.Addr().String() != "10.0.0.1" || b.init.Name != "board-1" || b.init.Labels["a"] != "b" || b.init.Version != "v1" || b.init.BuildTime.IsZero() {
-		t.Errorf("%+v", b.init)
+		t.Errorf("init options = %+v, want those of the flags and the build", b.init)
 	}
 	// init saves its flags in the configuration file for the daemon.
 	file, err := os.ReadFile(b.env["PICCOLO_CONFIG"])
@@ -227,7 +227,7 @@ func TestInitUnderSystemd(t *testing.T) {
 		}
 	}
 	if b.service.opts.DataDir != b.env["PICCOLO_DATA_DIR"] || b.service.opts.Config != b.env["PICCOLO_CONFIG"] {
-		t.Errorf("%+v", b.service.opts)
+		t.Errorf("service options = %+v, want the data directory and configuration file of the environment", b.service.opts)
 	}
 }
 
@@ -252,10 +252,10 @@ func TestInitForeground(t *testing.T) {
 		b.want(0, code, `"join_command": "piccolo join `, "", "init", "run")
 		var answer boardcmd.InitOutput
 		if err := json.Unmarshal(b.out.Bytes(), &answer); err != nil || answer.ReadySeconds <= 0 || answer.NodeID != "n-000000000001" {
-			t.Errorf("%v: %s", err, b.out.String())
+			t.Errorf("want JSON with the node's ID and the time until ready; got error %v for %s", err, b.out.String())
 		}
 		if printed := strings.Contains(b.err.String(), "runs in this terminal because this machine does not use systemd"); printed == b.booted {
-			t.Errorf("%v: %s", args, b.err.String())
+			t.Errorf("%v: stderr = %q, want the note about systemd only if there is none", args, b.err.String())
 		}
 	}
 }
@@ -309,7 +309,7 @@ func TestInitBesideARunningDaemonNamesItsCluster(t *testing.T) {
 	b.want(4, b.do(t.Context(), "init", "--foreground"), "", "already belongs to a cluster: it is running as node board-1 of cluster farm", "init")
 }
 
-func TestJoin(t *testing.T) {
+func TestJoinStartsTheServiceAndHidesTheToken(t *testing.T) {
 	b := newBench(t)
 	b.booted = true
 	code := b.do(t.Context(), "join", "10.0.0.1", "--token", "pic1.x", "--role=sub", "--label", "a=1", "--label", "b=2,3=x")
@@ -317,10 +317,10 @@ func TestJoin(t *testing.T) {
 	code = b.do(t.Context(), "join", "10.0.0.1", "--token", "pic1.x", "--label", "a=1", "--label", "b=2")
 	b.want(0, code, "Ready after ", "Warning: slow card", "join", "install", "start", "reload")
 	if b.join.Master != "10.0.0.1" || b.join.Token != "pic1.x" || b.join.Role != "" || len(b.join.Labels) != 2 {
-		t.Errorf("%+v", b.join)
+		t.Errorf("join options = %+v, want the given master and token, two labels and no role", b.join)
 	}
 	if strings.Contains(b.out.String()+b.err.String(), "pic1.x") {
-		t.Error("the token is told")
+		t.Error("the output reveals the token")
 	}
 }
 
@@ -392,7 +392,7 @@ func TestNotReadyInTimeSaysWhy(t *testing.T) {
 	a.Settings = s
 	err = a.board.WaitReady(t.Context(), "n-000000000001", 300_000_000)
 	if err == nil || kit.Classify(err).Kind.Codes().Exit != 5 || !strings.Contains(err.Error(), "status is Initializing") {
-		t.Errorf("%v", err)
+		t.Errorf("WaitReady = %v, want exit code 5 and the status Initializing", err)
 	}
 
 	// A sub whose Ready status is only cached.
@@ -405,6 +405,6 @@ func TestNotReadyInTimeSaysWhy(t *testing.T) {
 	a.Settings = s
 	err = a.board.WaitReady(t.Context(), "n-000000000001", 300_000_000)
 	if err == nil || kit.Classify(err).Kind.Codes().Exit != 5 || !strings.Contains(err.Error(), "mode is Offline: no master answers") {
-		t.Errorf("%v", err)
+		t.Errorf("WaitReady = %v, want exit code 5 and the reason for being offline", err)
 	}
 }

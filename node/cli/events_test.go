@@ -67,7 +67,7 @@ func putEvent(t *testing.T, e api.Event) feed.Change {
 }
 
 // Each event is shown once, even if the stream repeats or misses it. Events from masters have no sequence number.
-func TestFollowThroughARestart(t *testing.T) {
+func TestFollowShowsEventsOnceAcrossRestarts(t *testing.T) {
 	at := func(seconds float64) time.Time {
 		return time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC).Add(time.Duration(seconds * float64(time.Second)))
 	}
@@ -97,7 +97,7 @@ func TestFollowThroughARestart(t *testing.T) {
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		var e api.Event
 		if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
-			t.Errorf("%s: %v", lines.Text(), err)
+			t.Errorf("cannot decode the event %s: %v", lines.Text(), err)
 		}
 		if got = append(got, e.Message); e.Message == "last" {
 			cancel()
@@ -110,7 +110,7 @@ func TestFollowThroughARestart(t *testing.T) {
 }
 
 // Events before --since are not shown, and --node accepts an ID.
-func TestFollowQuietLog(t *testing.T) {
+func TestFollowOmitsEventsBeforeSince(t *testing.T) {
 	server := quietLog(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
@@ -134,7 +134,7 @@ func TestFollowQuietLog(t *testing.T) {
 }
 
 // A mistyped node name is an error, not an empty list.
-func TestEventsOfUnknownNode(t *testing.T) {
+func TestEventsOfUnknownNodeIsAnError(t *testing.T) {
 	server := quietLog(t)
 	for node, want := range map[string]int{"board-2": 0, "bord-2": 3} {
 		var errs strings.Builder

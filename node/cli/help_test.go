@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestOverview(t *testing.T) {
+func TestOverviewIsShortAndListsEveryCommand(t *testing.T) {
 	t.Parallel()
 	b, program := newBench(t), testProgram()
 	b.expect("--help", 0, "Deploy apps:\n  deploy", "")

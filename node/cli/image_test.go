@@ -77,7 +77,7 @@ func dockerWith(t *testing.T, file string, images ...string) string {
 }
 
 // An image has the same digest whether it is pushed from a file, stdin or an engine.
-func TestImagePush(t *testing.T) {
+func TestPushGivesOneDigestForAllSources(t *testing.T) {
 	c := featuretest.Start(t)
 	_, socket, _ := c.Serve()
 	file := imageFile(t)
@@ -141,7 +141,7 @@ func TestImagePush(t *testing.T) {
 		{[]string{"rm", "nothing:1"}, 3, "not found in the cluster"},
 	} {
 		if code, _, stderr := piccolo("", append([]string{"image"}, x.args...)...); code != x.code || !strings.Contains(stderr, x.want) {
-			t.Errorf("%v: %d %s", x.args, code, stderr)
+			t.Errorf("image %v: exit code %d, stderr %q; want %d, %q", x.args, code, stderr, x.code, x.want)
 		}
 	}
 	if code, out, stderr := piccolo("", "image", "prune"); code != 0 || !strings.Contains(out, "app:1 (") {
@@ -150,7 +150,7 @@ func TestImagePush(t *testing.T) {
 }
 
 // An interrupted push leaves no temporary files.
-func TestInterruptedPush(t *testing.T) {
+func TestInterruptedPushLeavesNoFiles(t *testing.T) {
 	file, temporary := imageFile(t), t.TempDir()
 	t.Setenv("TMPDIR", temporary)
 	for arg, want := range map[string]string{file: "read archive " + file + ": interrupted", "-": "cannot read standard input: interrupted"} {
@@ -180,7 +180,7 @@ type readerFunc func([]byte) (int, error)
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
 // The upload waits while the master verifies a complete blob, but gives up on one that makes no progress.
-func TestSlowCard(t *testing.T) {
+func TestUploadWaitsOnlyForVerification(t *testing.T) {
 	blob := newBench(t).blob()
 	for name, x := range map[string]struct {
 		here int64         // bytes that the master has

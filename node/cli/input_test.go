@@ -11,7 +11,7 @@ import (
 )
 
 // Invalid input gets a clear message and the right exit code, and does not change the machine.
-func TestBadInput(t *testing.T) {
+func TestBadInputIsExplainedAndChangesNothing(t *testing.T) {
 	token, _, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: strings.Repeat("ab", 16), Now: time.Now()})
 	if err != nil {
 		t.Fatal(err)
@@ -100,7 +100,7 @@ func TestBadInput(t *testing.T) {
 				t.Errorf("the message is %d bytes long", b.err.Len())
 			}
 			if strings.Contains(b.err.String(), api) || strings.Contains(b.err.String(), string(token.Secret.Reveal())) {
-				t.Error("the token is told")
+				t.Error("the output reveals the token")
 			}
 		})
 	}
@@ -124,18 +124,18 @@ func TestTopologyFileNamesTheField(t *testing.T) {
 	}
 }
 
-func TestAddressesOfAMaster(t *testing.T) {
+func TestValidMasterAddressesAreAccepted(t *testing.T) {
 	for _, master := range []string{"10.0.0.1", "10.0.0.1:7443", "::1", "[::1]", "[::1]:7443", "fe80::1%eth0", "[fe80::1%eth0]", "board-1.lan", "board-1:80"} {
 		if err := kit.CheckMaster(master); err != nil {
-			t.Errorf("%s: %v", master, err)
+			t.Errorf("CheckMaster(%q) = %v, want nil", master, err)
 		}
 	}
 }
 
 // The node lists in a topology file are ignored.
-func TestTopologyFileFromBeforeAJoin(t *testing.T) {
+func TestTopologyFileNodeListsAreIgnored(t *testing.T) {
 	got, err := clustercmd.ParseTopology("f", []byte("name: farm\ntype: basic\nmaster_nodes: [a]\nsub_nodes: [b, c]\nconfig: {heartbeat_interval: 10s, log_level: info, approval: token}\n"))
 	if err != nil || got.MasterNodes != nil || got.SubNodes != nil || got.Name != "farm" {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("ParseTopology = %+v, %v; want the cluster farm without node lists", got, err)
 	}
 }

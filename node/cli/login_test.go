@@ -15,7 +15,7 @@ import (
 )
 
 // If the context's master is down, the other masters are used with the same token.
-func TestLoginOutlivesItsMaster(t *testing.T) {
+func TestLoginFallsBackToOtherMasters(t *testing.T) {
 	b, c := newBench(t), featuretest.Start(t)
 	var nodes []topology.Node
 	mux := http.NewServeMux()
@@ -65,7 +65,7 @@ func TestLoginOutlivesItsMaster(t *testing.T) {
 	}
 }
 
-func TestTokenForAServer(t *testing.T) {
+func TestTokenComesFromTheServersContext(t *testing.T) {
 	cs := kit.Contexts{Current: "farm", Contexts: []kit.SavedContext{
 		{Name: "farm", Server: "https://10.0.0.1:7443", Masters: []string{"https://10.0.0.2:7443"}, Token: "farm's"},
 		{Name: "home", Server: "https://10.0.0.2:7443", Masters: []string{"https://10.1.0.2:7443"}, Token: "home's"},

@@ -29,7 +29,7 @@ func TestJoinAgain(t *testing.T) {
 	b.booted, b.did = false, nil
 	b.want(0, b.do(t.Context(), "join", "m", "--token", "t", "--foreground"), "is a sub of cluster farm", "already in cluster farm", "join")
 	if b.join.Role != "" {
-		t.Errorf("nobody has said the role %q", b.join.Role)
+		t.Errorf("join requested the role %q, although the user gave none", b.join.Role)
 	}
 }
 
@@ -100,7 +100,7 @@ func TestInterruptedRecoveryIsNoFailure(t *testing.T) {
 	}
 }
 
-func TestMalformedSavedToken(t *testing.T) {
+func TestMalformedSavedTokenIsInvalid(t *testing.T) {
 	if _, err := newBench(t).app(io.Discard).DialServer("https://127.0.0.1", "nonsense"); kit.Classify(err).Kind != api.KindInvalid {
 		t.Error(err)
 	}
@@ -114,7 +114,7 @@ func TestDumbTerminalHasNoColor(t *testing.T) {
 		a := b.app(&b.out)
 		a.IsTerminal = func(any) bool { return true }
 		if got := a.Paint(display.Red, "x"); (got != "x") != color {
-			t.Errorf("%s: %q", env, got)
+			t.Errorf("with %s, Paint = %q; want color: %t", env, got, color)
 		}
 	}
 }
@@ -170,7 +170,7 @@ func TestLeaveOfARemovedNode(t *testing.T) {
 }
 
 // A signal cancels the context with a cause, which must not be reported as a lost connection.
-func TestInterruptedExport(t *testing.T) {
+func TestInterruptedExportIsNoLostConnection(t *testing.T) {
 	b := newBench(t)
 	ctx, interrupt := context.WithCancelCause(t.Context())
 	defer interrupt(nil)

@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/feature/install/setup"
 )
 
-func TestNewKeys(t *testing.T) {
+func TestNewKeysReportsEachOutcome(t *testing.T) {
 	for _, x := range []struct {
 		name      string
 		args      []string

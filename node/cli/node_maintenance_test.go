@@ -16,7 +16,7 @@ import (
 )
 
 // The command prints the same for a master that publishes the status and for an older one.
-func TestDrainProgress(t *testing.T) {
+func TestDrainProgressIsTheSameForOlderMasters(t *testing.T) {
 	type list = []workload.InstanceStatus
 	on := func(service, node string, state workload.InstanceState, failures int) workload.InstanceStatus {
 		return workload.InstanceStatus{

@@ -22,7 +22,7 @@ func (f *fakeServer) plan(w http.ResponseWriter, _ *http.Request, n topology.Nod
 	f.write(w, 200, "application/json", p)
 }
 
-func TestNodePlan(t *testing.T) {
+func TestNodePlanShowsConflicts(t *testing.T) {
 	b := newBench(t)
 	b.serve()
 	for _, x := range []struct {

@@ -39,14 +39,14 @@ func TestAlertsPage(t *testing.T) {
 	apply := func(text string) *alerting.Config {
 		b.in = text
 		if b.do(t.Context(), "alert", "apply", "-") != 0 {
-			t.Fatalf("%s: %s", text, b.err.String())
+			t.Fatalf("alert apply rejected %s: %s", text, b.err.String())
 		}
 		return applied.Load()
 	}
 	for _, file := range files {
 		c := apply(string(file[1]))
 		if err := c.Validate(func(string) (string, bool) { return "https://example.org/secret", true }); err != nil {
-			t.Fatalf("%s: %v", file[1], err)
+			t.Fatalf("the example %s is invalid: %v", file[1], err)
 		}
 		b.want(0, b.do(t.Context(), "alert", "config"), "", "")
 		if again := apply(b.out.String()); !reflect.DeepEqual(c, again) {
@@ -87,7 +87,7 @@ func TestVerifyExport(t *testing.T) {
 	}
 }
 
-func TestSparkline(t *testing.T) {
+func TestSparklineScalesValuesAndShowsGaps(t *testing.T) {
 	values := []*float32{new(float32(0)), nil, new(float32(35)), new(float32(70))}
 	if got := containercmd.Sparkline(values) + fmt.Sprint(containercmd.MetricCells("cpu_percent", values)); got != "▁·▅█[CPU 0% 35% 70%]" {
 		t.Error(got)

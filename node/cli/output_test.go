@@ -21,7 +21,7 @@ func TestYAMLKeepsStrings(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		if err := display.WriteYAML(&out, map[string]string{"camera": value}); err != nil {
-			t.Errorf("%q: %v", value, err)
+			t.Errorf("WriteYAML(%q) failed: %v", value, err)
 			continue
 		}
 		var back map[string]string
@@ -31,7 +31,7 @@ func TestYAMLKeepsStrings(t *testing.T) {
 	}
 	var out bytes.Buffer
 	if err := display.WriteYAML(&out, map[string]any{"on": true, "n": 7}); err != nil || out.String() != "\"n\": 7\n\"on\": true\n" {
-		t.Errorf("%s, %v", &out, err)
+		t.Errorf("WriteYAML wrote %q, %v; want quoted keys and plain values", &out, err)
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/boardcmd"
 )
 
-func TestCommandsOnAMac(t *testing.T) {
+func TestNodeCommandsRequireLinux(t *testing.T) {
 	for command, says := range map[string]string{
 		"init": "piccolo init requires Linux", "run": "requires Linux", "backup restore -": "requires Linux", "check --fix": "requires Linux",
 		"init --help": "create a cluster", "version": "piccolo v1",

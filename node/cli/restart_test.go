@@ -14,7 +14,7 @@ import (
 )
 
 // systemd restarts the daemon only if that can help, and a successful start resets the failure count.
-func TestFailedStarts(t *testing.T) {
+func TestDaemonRestartsOnlyIfThatCanHelp(t *testing.T) {
 	b := newBench(t)
 	b.env["RUNTIME_DIRECTORY"] = b.dir
 	record := filepath.Join(b.dir, "failed-starts")
@@ -51,7 +51,7 @@ func TestFailedStarts(t *testing.T) {
 	<-ended
 }
 
-func TestStartPause(t *testing.T) {
+func TestStartPauseGrowsWithFailures(t *testing.T) {
 	for failures, want := range map[int]time.Duration{0: 0, 1: 0, 2: time.Second, 3: 2 * time.Second, 7: 32 * time.Second, 8: time.Minute, 100000: time.Minute} {
 		if got := boardcmd.StartPause(failures); got != want {
 			t.Errorf("after %d failed starts: %v, want %v", failures, got, want)

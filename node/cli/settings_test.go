@@ -56,7 +56,7 @@ func TestEverySettingHasThreeSources(t *testing.T) {
 				t.Helper()
 				got, err := settings.Resolve(from(flags), from(env))
 				if err != nil {
-					t.Fatalf("%s: %v", what, err)
+					t.Fatalf("%s: Resolve failed: %v", what, err)
 				}
 				if got[s.Name] != want {
 					t.Errorf("%s: %q, want %q", what, got[s.Name], want)
@@ -79,7 +79,7 @@ func TestConfigFlagWinsOverVariable(t *testing.T) {
 	a, b := writeFile(t, "log_level: warn"), writeFile(t, "log_level: error")
 	got, err := settings.Resolve(from(map[string]string{"config": a}), from(map[string]string{"PICCOLO_CONFIG": b}))
 	if err != nil || got["log-level"] != "warn" {
-		t.Fatalf("%v, %v", got["log-level"], err)
+		t.Fatalf("log-level = %q, %v; want warn, from the flag's file", got["log-level"], err)
 	}
 }
 
@@ -112,7 +112,7 @@ func TestBadSettingsNameTheirSource(t *testing.T) {
 	}
 }
 
-func TestFileErrors(t *testing.T) {
+func TestInvalidConfigFilesAreRejected(t *testing.T) {
 	for _, tc := range []struct{ name, text, want string }{
 		{"unknown key", "data_dir: /a\n\nlog_lvel: info\n", `f:3: unknown key "log_lvel" (did you mean "log_level"?)`},
 		{"dash instead of underscore", "data-dir: /a\n", `f:1: unknown key "data-dir" (did you mean "data_dir"?)`},
@@ -138,7 +138,7 @@ func TestFileErrors(t *testing.T) {
 	}
 	for _, empty := range []string{"", "\n", "# only a comment\n", "data_dir:\n", "---\n", "null\n"} {
 		if got, err := settings.ParseFile("f", []byte(empty)); err != nil || len(got) != 0 {
-			t.Errorf("%q: %v, %v", empty, got, err)
+			t.Errorf("ParseFile(%q) = %v, %v; want no entries", empty, got, err)
 		}
 	}
 	if _, err := settings.ReadFile(writeFile(t, strings.Repeat("#", settings.MaxFile+1)), true); err == nil || !strings.Contains(err.Error(), "larger than") {
@@ -224,7 +224,7 @@ func TestHelpAndVersionWorkWithABrokenFile(t *testing.T) {
 	}
 }
 
-func TestSpans(t *testing.T) {
+func TestAgoChoosesAReadableUnit(t *testing.T) {
 	now := time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC)
 	for d, want := range map[time.Duration]string{
 		0: "now", 999 * time.Millisecond: "now", 3 * time.Second: "3s ago", 119 * time.Second: "119s ago", 2 * time.Minute: "2m ago",
@@ -239,9 +239,9 @@ func TestSpans(t *testing.T) {
 	}
 }
 
-func TestSanitize(t *testing.T) {
+func TestSanitizeStripsControlCharacters(t *testing.T) {
 	if got := display.Sanitize("a\x1b[31mb\x07\u202ec\r\nd\te\u009bf"); got != "a[31mbc d ef" {
-		t.Errorf("%q", got)
+		t.Errorf("Sanitize = %q, want the text without control characters", got)
 	}
 }
 
@@ -320,7 +320,7 @@ func TestDiscoveryIsOnUnlessSwitchedOff(t *testing.T) {
 	for value, off := range map[string]bool{"": false, "on": false, "off": true} {
 		got, err := settings.Resolve(from(map[string]string{}), from(map[string]string{"PICCOLO_CONFIG": writeFile(t, ""), "PICCOLO_DISCOVERY": value}))
 		if err != nil || got.Options().NoDiscovery != off {
-			t.Errorf("%q: %v, %v", value, got.Options().NoDiscovery, err)
+			t.Errorf("PICCOLO_DISCOVERY=%q: NoDiscovery = %v, %v; want %v", value, got.Options().NoDiscovery, err, off)
 		}
 	}
 }

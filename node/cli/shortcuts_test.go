@@ -44,7 +44,7 @@ func TestEquivalentsExist(t *testing.T) {
 	for typed, hint := range equivalents() {
 		words := strings.Fields(typed)
 		if _, err := arrange(testProgram(), slices.Concat([]string{"piccolo"}, words, []string{"-x", "shop"})); err == nil {
-			t.Errorf("%s is a command: nobody is told %q", typed, hint)
+			t.Errorf("%s is a command, so the hint %q is never shown", typed, hint)
 		} else if !strings.Contains(err.Error(), hint) {
 			t.Errorf("%s: %v, want %s", typed, err, hint)
 		}
@@ -57,11 +57,11 @@ func TestEquivalentsExist(t *testing.T) {
 }
 
 // Common Docker Compose flags are accepted.
-func TestFlagsOfCompose(t *testing.T) {
+func TestComposeFlagsAreAccepted(t *testing.T) {
 	t.Parallel()
 	for _, typed := range []string{"up -d --remove-orphans", "up --build -d", "down --remove-orphans shop", "exec -T db true"} {
 		if _, err := arrange(testProgram(), append([]string{"piccolo"}, strings.Fields(typed)...)); err != nil {
-			t.Errorf("%s: %v", typed, err)
+			t.Errorf("%s is rejected: %v", typed, err)
 		}
 	}
 }
@@ -81,7 +81,7 @@ func TestNoDestructiveSuggestions(t *testing.T) {
 					continue
 				}
 				if found := guess.FindStringSubmatch(err.Error()); found != nil && destructive(commandOf(t, append(path[:len(path):len(path)], found[1]))) {
-					t.Errorf("%s: %v", strings.Join(slip, " "), err)
+					t.Errorf("the typo %s suggests a destructive command: %v", strings.Join(slip, " "), err)
 				}
 			}
 			asksOnlyInAConflict := c.Name == "plan" || c.Name == "deploy"
@@ -127,13 +127,13 @@ func TestCommandsPage(t *testing.T) {
 	}
 	for _, line := range commandsIn(page) {
 		if _, err := arrange(testProgram(), line); err != nil {
-			t.Errorf("%s: %v", strings.Join(line, " "), err)
+			t.Errorf("the documented command %s is rejected: %v", strings.Join(line, " "), err)
 		}
 	}
 }
 
-// TestExamples checks that every command has help and that its examples parse.
-func TestExamples(t *testing.T) {
+// TestEveryCommandHasValidExamples checks that every command has help and that its examples parse.
+func TestEveryCommandHasValidExamples(t *testing.T) {
 	t.Parallel()
 	program, example := testProgram(), regexp.MustCompile(`(?m)(?:^|[ (])(piccolo [^|<>&#)\n]+)`)
 	var check func(commands []*ucli.Command)
@@ -145,7 +145,7 @@ func TestExamples(t *testing.T) {
 			}
 			for _, line := range example.FindAllStringSubmatch(examples, -1) {
 				if _, err := arrange(program, strings.Fields(line[1])); err != nil {
-					t.Errorf("%s: %v", line[1], err)
+					t.Errorf("the example %s is rejected: %v", line[1], err)
 				}
 			}
 			check(c.Subcommands)
@@ -155,7 +155,7 @@ func TestExamples(t *testing.T) {
 }
 
 // A unique service name needs no app, except for commands that change the whole app.
-func TestServiceNames(t *testing.T) {
+func TestUniqueServiceNameNeedsNoApp(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		line string

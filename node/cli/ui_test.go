@@ -13,7 +13,7 @@ import (
 )
 
 // Only the printed URL gives access to the server.
-func TestUI(t *testing.T) {
+func TestUIRequiresThePrintedURL(t *testing.T) {
 	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "s")
 	l, err := net.Listen("unix", socket)

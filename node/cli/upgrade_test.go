@@ -11,7 +11,7 @@ import (
 )
 
 // A dry run never starts the rollback, wherever the flag is and even on a master that does not support it.
-func TestUpgradeBackDryRun(t *testing.T) {
+func TestUpgradeBackDryRunStartsNothing(t *testing.T) {
 	b := newBench(t)
 	var older, begun atomic.Bool
 	mux := http.NewServeMux()

@@ -9,7 +9,7 @@ import (
 )
 
 // Goroutines blocked on a lock come first, equal stacks are merged, and the length is limited.
-func TestShortDump(t *testing.T) {
+func TestShortDumpMergesStacksAndPutsLocksFirst(t *testing.T) {
 	var lock sync.Mutex
 	var waiting sync.WaitGroup
 	end := make(chan struct{})
@@ -28,7 +28,7 @@ func TestShortDump(t *testing.T) {
 	lock.Unlock()
 	close(end)
 	waiting.Wait()
-	if first, _, _ := strings.Cut(got, "\n300 × chan receive"); !strings.Contains(first, "TestShortDump") || strings.Count(got, "\n") > dumpLines {
+	if first, _, _ := strings.Cut(got, "\n300 × chan receive"); !strings.Contains(first, "TestShortDumpMergesStacksAndPutsLocksFirst") || strings.Count(got, "\n") > dumpLines {
 		t.Errorf("it says\n%s", got)
 	}
 

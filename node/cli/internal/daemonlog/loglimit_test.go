@@ -12,7 +12,7 @@ import (
 )
 
 // A repeating warning is logged once and then hourly. Warnings that differ in more than numbers are all logged.
-func TestRepeatedWarnings(t *testing.T) {
+func TestRepeatedWarningsAreLoggedHourly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		log := slog.New(WithoutRepeated(slog.NewTextHandler(&out, nil)))
