@@ -15,16 +15,16 @@ func TestFutureTimeIsShownAsClockError(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC)
 	if got := display.AgoInPast(now.Add(-3*time.Hour), now); got != "3h ago" {
-		t.Error(got)
+		t.Errorf("a past time is shown as %q, want 3h ago", got)
 	}
 	if got := display.AgoInPast(now.Add(3*time.Hour), now); !strings.Contains(got, "2026-11-20 ") || !strings.HasSuffix(got, "(this node's clock is behind)") {
-		t.Error(got)
+		t.Errorf("a future time is shown as %q, want its date and a note about the clock", got)
 	}
 	var printed bytes.Buffer
 	a, later := newApp(Streams{Err: &printed}, Environment{}), now.Add(time.Hour)
 	a.Now = func() time.Time { return now }
 	if a.PrintStaleNotice(&later); !strings.Contains(printed.String(), "(this node's clock is behind): this node's local view") {
-		t.Error(printed.String())
+		t.Errorf("notice = %q, want a note about the clock",printed.String())
 	}
 }
 

@@ -40,7 +40,7 @@ func TestNotesDoNotRepeatAKey(t *testing.T) {
 }
 
 // Minor findings are hidden and similar ones are merged, except with -o wide.
-func TestNotes(t *testing.T) {
+func TestNotesAreMergedUnlessWide(t *testing.T) {
 	var all []compose.Finding
 	for _, service := range []string{"a", "b", "c", "d"} {
 		all = append(all, compose.Finding{Key: "services." + service + ".container_name", Message: "is an alias", Minor: true},

@@ -237,7 +237,7 @@ func TestInitPrintsTokenIfServiceFails(t *testing.T) {
 	code := b.do(t.Context(), "init")
 	b.want(1, code, "piccolo join ", "systemd says: failed", "init", "install", "start")
 	if strings.Contains(b.out.String(), "Ready") {
-		t.Error(b.out.String())
+		t.Errorf("the output says Ready, although the service failed:\n%s", b.out.String())
 	}
 }
 
@@ -329,7 +329,7 @@ func TestFailedJoinSaysNothingOfADaemon(t *testing.T) {
 	b.fail = preflight.ErrNotReady
 	b.want(5, b.do(t.Context(), "join", "m", "--token", "t"), "", "not ready to join", "join")
 	if strings.Contains(b.err.String(), "in this terminal") {
-		t.Error(b.err.String())
+		t.Errorf("a failed join announces a daemon:\n%s", b.err.String())
 	}
 }
 
@@ -360,7 +360,7 @@ func TestCheck(t *testing.T) {
 	b := newBench(t)
 	b.want(5, b.do(t.Context(), "check", "--master", "10.0.0.1"), "memory_cgroup: add cgroup_enable=memory (then reboot)", "", "check 10.0.0.1 false")
 	if !strings.Contains(b.out.String(), "cannot join yet") || !strings.Contains(b.out.String(), "--fix` to apply the safe fixes") {
-		t.Error(b.out.String())
+		t.Errorf("output = %q, want the verdict and the hint about --fix", b.out.String())
 	}
 	b.did = nil
 	b.want(0, b.do(t.Context(), "check", "--fix"), "Fix memory_cgroup: applied: edited cmdline.txt (takes effect after a reboot)", "", "check  true")
@@ -372,7 +372,7 @@ func TestCheck(t *testing.T) {
 	b.did = nil
 	b.want(5, b.do(t.Context(), "check", "--fix", "--master", "manual"), "None of these problems can be fixed automatically.", "", "check manual true")
 	if !strings.Contains(b.out.String(), "gossip          skipped") {
-		t.Error(b.out.String())
+		t.Errorf("output = %q, want the gossip check skipped",b.out.String())
 	}
 	b.did, b.member = nil, true
 	b.want(5, b.do(t.Context(), "check"), "This node is NotReady until the errors are fixed.", "", "check  false")
