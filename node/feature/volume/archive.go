@@ -144,7 +144,7 @@ func (s *server) importArchive(ctx context.Context, p auth.Principal, r ImportRe
 		return out, err
 	}
 	out.Node = n.Name
-	o := transfer.Options{Strip: r.Strip}.Restoring(s.standing(v.App), v.Path)
+	o := transfer.Options{Strip: r.Strip}.Restoring(s.targetRevision(v.App), v.Path)
 	out.Replaced, err = transfer.On(s.Host, n.ID).Import(hold.Context(), v.Place, r.From, o)
 	if err == nil && len(nodes) == 0 && !v.Place.Definition.Floating {
 		err = hold.Set(n.ID, v.Data)

@@ -47,8 +47,8 @@ func (s *server) holders(app, own string) (list []holder) {
 	return list
 }
 
-// standing returns the revision that an app runs or is changing to, or the zero App.
-func (s *server) standing(name string) workload.App {
+// targetRevision returns the revision that an app runs or is changing to, or the zero App.
+func (s *server) targetRevision(name string) workload.App {
 	for _, app := range s.Apps() {
 		if app.Name == name {
 			return app
@@ -133,7 +133,7 @@ func (s *server) compareFiles(
 	if err := s.Cluster.MayReach(p, r.App); err != nil {
 		return deploy.FilesComparison{}, err
 	}
-	app := s.standing(r.App)
+	app := s.targetRevision(r.App)
 	own := workload.OwnPath(r.App, r.Name)
 	current, mounted := app.Deliveries()[r.Name]
 	kept := deploy.FilesComparison{Delivery: current, Secret: app.FirstContents(own)}
@@ -169,7 +169,7 @@ func (s *server) compareFiles(
 		out := decide(r, kept, nodes)
 		addFindings(&out, nodes)
 		if app.Name == "" && len(nodes) == 0 {
-			out.Others = s.namesakes(p, r.Name)
+			out.Others = s.writersOfName(p, r.Name)
 		}
 		return out, nil
 	case !r.Paths().IsZero():
@@ -182,8 +182,8 @@ func (s *server) compareFiles(
 	return kept, nil
 }
 
-// namesakes returns, by app, the services that write or wrote to the given name in their app's own space.
-func (s *server) namesakes(p auth.Principal, name string) map[string][]string {
+// writersOfName returns, by app, the services that write or wrote to the given name in their app's own space.
+func (s *server) writersOfName(p auth.Principal, name string) map[string][]string {
 	all := map[string][]string{}
 	add := func(app, path string, services ...string) {
 		if path == workload.OwnPath(app, name) && p.Sees(app) {
@@ -275,7 +275,7 @@ func (s *server) prepareFiles(ctx context.Context, p auth.Principal, r deploy.Fi
 	if err := s.Fresh(ctx); err != nil {
 		return err
 	}
-	from := s.standing(r.App).Deliveries()[r.Name]
+	from := s.targetRevision(r.App).Deliveries()[r.Name]
 	if r.Delivery == r.Digest { // the files were just imported
 		from = r.Delivery
 	}

@@ -83,7 +83,10 @@ func (f *fullDisks) update(ctx context.Context, _ records.Writer) time.Duration 
 }
 
 // A volume is worth naming from largeVolume bytes, on a disk with less than lowSpace free. No check warns above that.
-const largeVolume, lowSpace = 256 << 20, 2 << 30
+const (
+	largeVolume = 256 << 20
+	lowSpace    = 2 << 30
+)
 
 // largestOn describes the largest plain volume on the nearly full disks of a node, or returns "".
 func (f *fullDisks) largestOn(ctx context.Context, node string) (text string) {

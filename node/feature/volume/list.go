@@ -94,7 +94,11 @@ var Show = op.Op[string, VolumeDetail]{
 }
 
 // listTime and showTime limit the measurements, and maxMeasuring is how many of them a request runs at a time.
-const listTime, showTime, maxMeasuring = 3 * time.Second, 10 * time.Second, 8
+const (
+	listTime     = 3 * time.Second
+	showTime     = 10 * time.Second
+	maxMeasuring = 8
+)
 
 func (s *server) list(ctx context.Context, p auth.Principal, q VolumeQuery) ([]VolumeCopy, error) {
 	list := slices.DeleteFunc(s.copies(), func(c VolumeCopy) bool {
@@ -163,7 +167,9 @@ func (s *server) copies() []VolumeCopy {
 	}
 	for _, v := range volumes {
 		_, onDisk := s.disks.Of(v.Key)
-		if _, moved := s.places.Location(v.Key); v.Path != "" && (moved || !onDisk) {
+		_, moved := s.places.Location(v.Key)
+		hasPlainCopies := moved || !onDisk
+		if v.Path != "" && hasPlainCopies {
 			list = append(list, s.bindCopies(v)...)
 		}
 	}

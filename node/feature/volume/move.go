@@ -327,7 +327,8 @@ func (m *move) run(ctx context.Context) error {
 // checkDestination fails if a drain of the destination has begun during the move. The services could not start there.
 func (m *move) checkDestination() error {
 	n, err := m.Cluster.Node(m.to.ID)
-	if err == nil && (n.Status == topology.StatusMaintenance || n.Status == topology.StatusTerminating) {
+	draining := n.Status == topology.StatusMaintenance || n.Status == topology.StatusTerminating
+	if err == nil && draining {
 		return api.Conflictf("its status has changed to %s", n.Status).
 			WithHint("choose another node, or try again when it is Ready")
 	}

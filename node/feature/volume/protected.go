@@ -229,9 +229,11 @@ func RemovalWarning(ctx context.Context, c op.Doer, node string) (warning string
 		}
 		protected[v.Ref()] = true
 		copies := slices.ContainsFunc(v.Disk.Copies, func(c disk.DiskCopy) bool { return c.Node == node })
-		elsewhere := v.Disk.Writer != node && v.Disk.State != disk.StateBlocked && v.AsOf == nil ||
+		writtenElsewhere := v.Disk.Writer != node && v.Disk.State != disk.StateBlocked && v.AsOf == nil
+		currentElsewhere := writtenElsewhere ||
 			slices.ContainsFunc(v.Disk.Copies, func(c disk.DiskCopy) bool { return c.Current && c.Node != node })
-		if (copies || v.Disk.Writer == node) && !elsewhere {
+		onNode := copies || v.Disk.Writer == node
+		if onNode && !currentElsewhere {
 			names = append(names, v.Ref())
 		} else if copies {
 			histories = append(histories, v.Ref())
@@ -254,7 +256,10 @@ func RemovalWarning(ctx context.Context, c op.Doer, node string) (warning string
 
 // offerTime is how long OfferTakeovers waits for the nodes to answer the recovered master, and
 // offerPoll how often it asks.
-const offerTime, offerPoll = 15 * time.Second, 250 * time.Millisecond
+const (
+	offerTime = 15 * time.Second
+	offerPoll = 250 * time.Millisecond
+)
 
 // OfferTakeovers describes the volumes that are blocked after a recovery. With ask, it offers to take each one over.
 func OfferTakeovers(ctx context.Context, c op.Doer, ask bool) {

@@ -284,10 +284,12 @@ func (x *restore) survey(ctx context.Context) error {
 		if errors.Is(err, op.ErrInterrupted) {
 			return err
 		}
-		p.missing = n.Lost() || err != nil && api.Classify(err).Kind == api.KindNotFound
+		onNoNode := err != nil && api.Classify(err).Kind == api.KindNotFound
+		p.missing = n.Lost() || onNoNode
 		backedUp := p.Protection.Backup.To != ""
 		// A service waits on its new node for a missing directory.
-		if err == nil && (backedUp || x.All && p.Path != "") {
+		askNode := backedUp || x.All && p.Path != ""
+		if err == nil && askNode {
 			var exists bool
 			exists, err = transfer.On(x.Host, n.ID).Exists(ctx, p.Place)
 			p.missing = err == nil && !exists
@@ -330,7 +332,8 @@ func (x *restore) chooseNode() (err error) {
 		}
 		candidates = slices.DeleteFunc(candidates, func(id string) bool { return !slices.Contains(allowed, id) })
 	}
-	if len(candidates) == 0 || x.to.ID != "" && !slices.Contains(candidates, x.to.ID) {
+	unsuitableChoice := x.to.ID != "" && !slices.Contains(candidates, x.to.ID)
+	if len(candidates) == 0 || unsuitableChoice {
 		return api.Conflictf("its services cannot run on %s", cmp.Or(x.to.Name, "any node")).
 			WithHint("join a node that satisfies the services' pin, constraints, platform and reservations")
 	}
@@ -388,7 +391,10 @@ func (s *server) newVolume(ctx context.Context, node, app, name string,
 	return into.Volume, nil
 }
 
-const reportTimeout, reportPoll = 30 * time.Second, 50 * time.Millisecond
+const (
+	reportTimeout = 30 * time.Second
+	reportPoll    = 50 * time.Millisecond
+)
 
 // nowhere is the location of data whose node is unknown. No node has this ID, so the services wait.
 const nowhere = "-"
@@ -448,7 +454,7 @@ func (x *restore) replace(ctx context.Context) error {
 		if slices.ContainsFunc(x.parts, contains) || slices.ContainsFunc(x.parts[:i], same) {
 			continue
 		}
-		p.source.Options = p.source.Options.Restoring(x.standing(p.App), p.Place.Path)
+		p.source.Options = p.source.Options.Restoring(x.targetRevision(p.App), p.Place.Path)
 		if staged[i], err = x.files.stage(ctx, p.source, p.Place); err != nil {
 			return err
 		}

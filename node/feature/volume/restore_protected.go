@@ -122,7 +122,7 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 		return err
 	}
 	defer image.Close()
-	if err := image.KeepProjectFiles(ctx, x.standing(x.disk.App)); err != nil {
+	if err := image.KeepProjectFiles(ctx, x.targetRevision(x.disk.App)); err != nil {
 		return err
 	}
 	hold, err := x.history.Hold(ctx, "restoring its data", x.disk)
@@ -266,7 +266,7 @@ func (x *diskRestore) options(volume string) transfer.Options {
 	o := transfer.Options{SkipDevices: true, NoReserve: x.As == ""}
 	for _, v := range x.disk.Volumes {
 		if v.Name == volume && x.As == "" {
-			return o.Restoring(x.standing(x.disk.App), v.Path)
+			return o.Restoring(x.targetRevision(x.disk.App), v.Path)
 		}
 	}
 	return o
@@ -337,7 +337,7 @@ func (s *server) importProtected(ctx context.Context, v place.Volume, r ImportRe
 	}
 	on, _ := d.Volume(v.Key)
 	out.Node = s.disks.Info(d).Writer
-	o := transfer.Options{Strip: r.Strip}.Restoring(s.standing(v.App), v.Path)
+	o := transfer.Options{Strip: r.Strip}.Restoring(s.targetRevision(v.App), v.Path)
 	out.Snapshot, err = s.replaceFiles(ctx, d, []disk.Volume{on}, "import",
 		func(ctx context.Context, _ string, into transfer.Place) (*transfer.Staged, error) {
 			return transfer.On(s.Host, d.Writer).Stage(ctx, into, r.From, o)

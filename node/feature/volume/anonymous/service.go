@@ -60,7 +60,9 @@ func (s *Service) All() (all []Volume) {
 			v.App, v.Service, _ = split(v.Slot)
 			replaces := func(other topology.Node) bool { return !other.Lost() && len(s.planned(other, v.Slot)) > 0 }
 			// A lost node keeps its plan after a failover.
-			if (!v.Old() || v.Next) && !(n.Lost() && slices.ContainsFunc(nodes, replaces)) {
+			failedOver := func() bool { return n.Lost() && slices.ContainsFunc(nodes, replaces) }
+			current := !v.Old() || v.Next
+			if current && !failedOver() {
 				v.UsedBy = s.planned(n, v.Slot)
 			}
 			all = append(all, v)

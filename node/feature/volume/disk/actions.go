@@ -88,7 +88,10 @@ func (s *Service) Move(
 }
 
 func (s *Service) move(ctx context.Context, r Record, to topology.Node) error {
-	err := s.Edit(ctx, records.Writer{}, r.ID, func(r *Record) error { r.Target = to.ID; return nil })
+	err := s.Edit(ctx, records.Writer{}, r.ID, func(r *Record) error {
+		r.Target = to.ID
+		return nil
+	})
 	if err != nil {
 		return err
 	}

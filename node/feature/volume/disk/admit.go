@@ -32,7 +32,8 @@ func (s *Service) admit(app workload.App) error {
 	defer cancel()
 	for _, d := range app.Data() {
 		named := app.Volumes[d.Name].Name != "" || d.External // sharing a volume by name needs host access
-		if r, ok := s.Of(d.Key); ok && r.App != app.Name && (!named || d.Protection.Copies != nil) {
+		mayShare := named && d.Protection.Copies == nil
+		if r, ok := s.Of(d.Key); ok && r.App != app.Name && !mayShare {
 			return api.Conflictf("volume %s/%s has the name of a protected volume of another app", d.App, d.Name).
 				WithHint("rename the volume")
 		} else if ok && r.App == app.Name && d.Protection.Copies == nil {
@@ -54,7 +55,7 @@ func (s *Service) admit(app workload.App) error {
 			WithHint("remove copies from some volumes, or delete unused ones with `piccolo volume rm`")
 	}
 	for _, g := range all {
-		if err := cmp.Or(g.tied(), s.shared(g)); err != nil {
+		if err := cmp.Or(g.checkNotTiedToNode(), s.shared(g)); err != nil {
 			return err
 		}
 		var err error
@@ -142,14 +143,17 @@ func (s *Service) canLeave(ctx context.Context, r Record, app workload.App, d wo
 	return to.CheckRoom(where, from.Needs(), transfer.Reserve)
 }
 
-// tied refuses plain data that would keep a service of the group on one node.
-func (g group) tied() error {
+// checkNotTiedToNode refuses plain data that would keep a service of the group on one node.
+func (g group) checkNotTiedToNode() error {
 	for _, d := range g.app.Data() {
 		if d.Protection.Copies != nil || d.Remote || g.app.Volumes[d.Source()].Floating {
 			continue
 		}
 		for _, service := range d.Services {
-			if slices.Contains(g.services, service) && (d.Volume != "" || g.app.Service(service).Placement.Node != "") {
+			if !slices.Contains(g.services, service) {
+				continue
+			}
+			if d.Volume != "" || g.app.Service(service).Placement.Node != "" {
 				return api.Invalidf("volume %s has copies, but service %s also writes to %s, which stays on one node",
 					g.label(), service, d.Source()).
 					WithHint("give both the same copies, or declare the second as a floating volume")
@@ -277,7 +281,8 @@ func (s *Service) origin(app workload.App, d workload.Data) (string, error) {
 		for _, left := range s.h.MissingData() {
 			_, had := left.Volumes[d.Volume]
 			slot := func(name string) bool { return slices.Contains(left.Slots, workload.SlotName(d.App, name, "1")) }
-			if had || d.Path != "" && slices.ContainsFunc(d.Services, slot) {
+			hadPath := d.Path != "" && slices.ContainsFunc(d.Services, slot)
+			if had || hadPath {
 				return "", api.Conflictf("volume %s/%s was on node %s, which has been removed",
 					d.App, d.Name, left.Name).
 					WithHint("bring the node back or restore the volume before you add copies")
@@ -336,9 +341,9 @@ func (s *Service) choose(ctx context.Context, g group, r *Record, origin string)
 	}
 	if origin == "" {
 		r.Writer = nodes[0]
-	} else if order := s.candidates(g); len(order) > 0 && order[0] != origin &&
-		(s.critical(origin) || s.critical(order[0])) {
-		if slices.Contains(nodes, order[0]) && s.enclosing(g) == "" {
+	} else if order := s.candidates(g); len(order) > 0 && order[0] != origin {
+		eitherCritical := s.critical(origin) || s.critical(order[0])
+		if eitherCritical && slices.Contains(nodes, order[0]) && s.enclosing(g) == "" {
 			r.Target = order[0] // the writer moves once the data has been copied
 		}
 	}

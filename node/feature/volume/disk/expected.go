@@ -22,7 +22,10 @@ func isTemporary(err error) bool {
 // reattaching marks the error of a call to a node as temporary if the node is between two sessions.
 func (s *Service) reattaching(id string, err error) error {
 	n, unknown := s.h.Cluster.Node(id)
-	if errors.Is(err, sessions.ErrNotAttached) && unknown == nil && (!n.Lost() || master.Expected(n, s.h.Now())) {
+	if !errors.Is(err, sessions.ErrNotAttached) || unknown != nil {
+		return err
+	}
+	if !n.Lost() || master.Expected(n, s.h.Now()) {
 		return temporary{err}
 	}
 	return err

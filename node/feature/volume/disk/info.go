@@ -302,8 +302,9 @@ func (s *Service) announce(old, r Record) {
 			Message: fmt.Sprintf("app %s: volume %s ", r.App, old.label()) + fmt.Sprintf(format, args...),
 		})
 	}
+	restored := r.Epoch != old.Epoch && r.Restore != ""
 	switch {
-	case old.Version == 0 || r.Asking != 0 || r.Epoch != old.Epoch && r.Restore != "":
+	case old.Version == 0 || r.Asking != 0 || restored:
 	case r.Deleted():
 		event("VolumeRemoved", old.Writer, "is no longer a protected volume")
 	case r.Epoch != old.Epoch && r.Writer == old.Writer:

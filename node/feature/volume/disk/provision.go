@@ -115,7 +115,10 @@ func (p *pass) try(app workload.App, volume, verb string, task func() error) {
 }
 
 func (p *pass) edit(id string, change func(*Record)) error {
-	return p.Edit(p.ctx, p.w, id, func(r *Record) error { change(r); return nil })
+	return p.Edit(p.ctx, p.w, id, func(r *Record) error {
+		change(r)
+		return nil
+	})
 }
 
 // abandon drops volumes whose data is not on the disk yet. It fails if the record has changed since r.
@@ -214,7 +217,8 @@ func (p *pass) amend(g group) error {
 	}
 	r := g.disks[0]
 	next, err := p.prepare(p.ctx, g)
-	if err != nil || next.Settings == r.Settings && next.MaxLoss == r.MaxLoss && len(next.Volumes) == len(r.Volumes) {
+	unchanged := next.Settings == r.Settings && next.MaxLoss == r.MaxLoss && len(next.Volumes) == len(r.Volumes)
+	if err != nil || unchanged {
 		return err
 	}
 	added := next.Volumes[len(r.Volumes):]
@@ -348,12 +352,13 @@ func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error
 	if err == nil && !u.Exists && app.FirstContents(d.Path) != "" {
 		u, err = p.fromProject(lock.Context(), app, d, cmp.Or(node, r.Writer))
 	}
+	elsewhere := node != "" && node != r.Writer
 	switch {
 	case err != nil:
 		return failIfRefused(err, d)
-	case node != "" && node != r.Writer && u.Exists && !u.Empty: // it has moved meanwhile, so start over
+	case elsewhere && u.Exists && !u.Empty: // it has moved meanwhile, so start over
 		return p.abandon(r, v)
-	case u.Exists && (node == "" || node == r.Writer):
+	case u.Exists && !elsewhere:
 		v.From = u.Path
 		v.Converted = !u.Empty
 		v.Created = u.Created

@@ -153,7 +153,11 @@ func groups(app workload.App, disks []Record) []group {
 			continue
 		}
 		g := group{app: app, data: []workload.Data{d}, services: d.Services}
-		if i := slices.IndexFunc(disks, func(r Record) bool { _, ok := r.Volume(d.Key); return ok }); i >= 0 {
+		hasVolume := func(r Record) bool {
+			_, ok := r.Volume(d.Key)
+			return ok
+		}
+		if i := slices.IndexFunc(disks, hasVolume); i >= 0 {
 			g.disks = []Record{disks[i]}
 		}
 		var apart []group
@@ -190,7 +194,10 @@ func (g group) label() string { return g.app.Name + "/" + g.data[0].Name }
 // added returns the data that is on no disk yet.
 func (g group) added() []workload.Data {
 	return slices.DeleteFunc(slices.Clone(g.data), func(d workload.Data) bool {
-		return slices.ContainsFunc(g.disks, func(r Record) bool { _, ok := r.Volume(d.Key); return ok })
+		return slices.ContainsFunc(g.disks, func(r Record) bool {
+			_, ok := r.Volume(d.Key)
+			return ok
+		})
 	})
 }
 

@@ -64,7 +64,7 @@ func TestVolumesThatShareAServiceOrDiskAreGrouped(t *testing.T) {
 }
 
 func TestImpossibleGroupsAreRefusedWithoutAskingNodes(t *testing.T) {
-	if err := groups(appOf("a plain"), nil)[0].tied(); err == nil || !strings.Contains(err.Error(), "stays on one node") {
+	if err := groups(appOf("a plain"), nil)[0].checkNotTiedToNode(); err == nil || !strings.Contains(err.Error(), "stays on one node") {
 		t.Errorf("a plain volume beside a protected one: got %v, want a refusal", err)
 	}
 	large, shrunk := diskOf("a"), appOf("a")

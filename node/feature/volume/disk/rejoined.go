@@ -7,9 +7,10 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 )
 
-// sought reports whether a node that the record does not name has files of a disk that may need them. That is usually a
-// node that has joined again under a new ID. It receives the record, so that it reports what it has.
-func (s *Service) sought(r Record, node string) bool {
+// hasNeededFiles reports whether a node that the record does not name has files of a disk that may need them.
+// That is usually a node that has joined again under a new ID. It receives the record,
+// so that it reports what it has.
+func (s *Service) hasNeededFiles(r Record, node string) bool {
 	rep, _ := feature.Reported[report](s.h, node, name)
 	if !slices.Contains(rep.Stored, r.ID) || r.Deleted() {
 		return false

@@ -212,7 +212,10 @@ func (s *Service) recall(r Record) Record {
 // adopt makes a record for each disk that a node has from before a restore of the masters, and that they do not know.
 // Otherwise deploying its app again would start with an empty disk. The record is unverified, so the nodes complete it.
 func (s *Service) adopt(ctx context.Context, w records.Writer) error {
-	known := func(v Volume) bool { _, ok := s.Of(v.Key); return ok }
+	known := func(v Volume) bool {
+		_, ok := s.Of(v.Key)
+		return ok
+	}
 	for _, n := range s.h.Cluster.Nodes() {
 		rep, _ := feature.Reported[report](s.h, n.ID, name)
 		for _, status := range rep.Disks {
@@ -333,7 +336,7 @@ func (s *Service) plan(node string, instances []workload.Instance) any {
 	var disks []planned
 	for _, r := range s.records.Values() {
 		d := server.Disk{Record: r.Record, Addresses: map[string]string{}}
-		named := slices.Contains(r.HistoryNodes(), node) || s.sought(r, node)
+		named := slices.Contains(r.HistoryNodes(), node) || s.hasNeededFiles(r, node)
 		switch {
 		case !r.Deleted() && !r.Verified(s.cluster()):
 			// No node may act on a record that could be outdated, not even before the leader's first step.
@@ -350,7 +353,10 @@ func (s *Service) plan(node string, instances []workload.Instance) any {
 			continue
 		}
 		for _, n := range s.h.Cluster.Nodes() {
-			if n.ID != node && (d.Record.Asking != 0 || slices.Contains(r.Nodes(), n.ID)) {
+			if n.ID == node {
+				continue
+			}
+			if d.Record.Asking != 0 || slices.Contains(r.Nodes(), n.ID) {
 				d.Addresses[n.ID] = server.Address(n)
 			}
 		}

@@ -28,7 +28,10 @@ func (r Record) occupies(node string) bool {
 // promised returns the disks as they will be once the pending records are stored.
 func (s *Service) promised(pending []Record) []Record {
 	replaced := func(r Record) bool { // by volume, because a new disk that was stored meanwhile has another ID
-		return slices.ContainsFunc(pending, func(p Record) bool { _, ok := p.Volume(r.Volumes[0].Key); return ok })
+		return slices.ContainsFunc(pending, func(p Record) bool {
+			_, ok := p.Volume(r.Volumes[0].Key)
+			return ok
+		})
 	}
 	return append(slices.DeleteFunc(s.All(), replaced), pending...)
 }

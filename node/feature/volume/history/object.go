@@ -14,7 +14,10 @@ import (
 )
 
 // The keys of an object's Manifest.Meta: the size of the image, and the directory of each volume as JSON.
-const metaSize, metaDirs = "size", "dirs"
+const (
+	metaSize = "size"
+	metaDirs = "dirs"
+)
 
 // object is a file on a target. It has either a base and its frames up to a position, or only the frames that follow
 // an earlier object. All of this is in its name, which is signed.
@@ -149,12 +152,19 @@ func newestFirst(list []object) (names []string) {
 
 // Merging uploads frames again. That pays for objects below smallObject bytes, and for any once a disk has more than
 // manyObjects. maxMerged limits the size of the result.
-const smallObject, manyObjects, maxMerged = 1 << 20, 10_000, 1 << 30
+const (
+	smallObject = 1 << 20
+	manyObjects = 10_000
+	maxMerged   = 1 << 30
+)
 
 // mergeable returns the runs of objects that should become one: those of each past day, and of each past hour of the
 // last day.
 func mergeable(list []object) (runs [][]object) {
-	const hour, day = 3600_000, 24 * 3600_000
+	const (
+		hour = 3600_000
+		day  = 24 * 3600_000
+	)
 	together := func(a, b object) bool {
 		if a.base || !b.follows(a) {
 			return false
@@ -171,7 +181,9 @@ func mergeable(list []object) (runs [][]object) {
 		if together(list[i-1], list[i]) && bytes+list[i].bytes <= maxMerged {
 			continue
 		}
-		if n := i - first; n > 1 && (bytes < int64(n)*smallObject || len(list) > manyObjects) {
+		n := i - first
+		worthMerging := bytes < int64(n)*smallObject || len(list) > manyObjects
+		if n > 1 && worthMerging {
 			runs = append(runs, list[first:i])
 		}
 		first = i

@@ -118,6 +118,7 @@ func spansOf(ctx context.Context, st *backup.Store, app, own string, v disk.Volu
 			}
 			o := list[first]
 			last := list[all[i].end-1]
+			continuesPrevious := first > 0 && (o.follows(list[first-1]) || o.number == list[first-1].number+1)
 			sp := backup.Span{
 				Dir:      path.Join(appDir(app), id),
 				Disk:     id,
@@ -126,8 +127,7 @@ func spansOf(ctx context.Context, st *backup.Store, app, own string, v disk.Volu
 				Start:    timeOf(o.written),
 				End:      time.Unix(last.uploaded, 0).UTC(),
 				Present:  id == own && dir == v.Dir,
-				Young: o.number == 1 ||
-					first > 0 && (o.follows(list[first-1]) || o.number == list[first-1].number+1),
+				Young:    o.number == 1 || continuesPrevious,
 			}
 			if sp.Present && v.Converted && v.Created == 0 { // format 3 did not record which volume it continues
 				sp.Young = false

@@ -83,7 +83,8 @@ func (s *Service) acquireSoon(ctx context.Context, record holdRecord) (h *Hold, 
 		}
 		return !errors.Is(err, errBusy)
 	})
-	if err == nil && !slices.EqualFunc(before, nodes(), func(was, is string) bool { return was == "" || was == is }) {
+	unmoved := func(was, is string) bool { return was == "" || was == is }
+	if err == nil && !slices.EqualFunc(before, nodes(), unmoved) {
 		h.Release() // the caller has prepared for the old node
 		return nil, api.Conflictf("another operation has just moved this volume").WithHint("try again")
 	}

@@ -118,7 +118,10 @@ func (h *Hold) awaitStop(d workload.Data) error {
 			return located && d.Protection.Copies == nil && id != l.Node && n.Lost()
 		})
 		if d.Protection.Copies != nil { // a lost node may be a former writer, which the disk's epoch has fenced
-			users = slices.DeleteFunc(users, func(id string) bool { n, _ := h.s.h.Cluster.Node(id); return n.Lost() })
+			users = slices.DeleteFunc(users, func(id string) bool {
+				n, _ := h.s.h.Cluster.Node(id)
+				return n.Lost()
+			})
 		}
 		if len(users) == 0 {
 			return nil

@@ -185,7 +185,7 @@ func (s *Service) homes() map[string]workload.Home {
 func (s *Service) All() (all []Volume) {
 	for _, app := range s.h.Apps() {
 		for _, d := range app.Data() {
-			all = append(all, Volume{d, transfer.PlaceOf(app, d)})
+			all = append(all, Volume{Data: d, Place: transfer.PlaceOf(app, d)})
 		}
 	}
 	return all
@@ -346,7 +346,8 @@ func (s *Service) Forget(ctx context.Context, key, node string) error {
 		return !slices.ContainsFunc(reported(), func(v workload.KeptVolume) bool { return v.Node == node })
 	})
 	l.Old = slices.DeleteFunc(slices.Clone(l.Old), func(id string) bool { return id == node })
-	if len(l.Old) == 0 && (l.Node == node || l.Path == "" && len(reported()) == 0) {
+	locatedByReports := func() bool { return l.Path == "" && len(reported()) == 0 }
+	if len(l.Old) == 0 && (l.Node == node || locatedByReports()) {
 		return records.Commit(ctx, s.locations.Delete(r.Key, r.Revision))
 	}
 	return records.Commit(ctx, s.locations.Put(r.Key, r.Revision, l, store.ForRemoval()))

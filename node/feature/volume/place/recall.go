@@ -67,7 +67,9 @@ func serveNotes(n *feature.Node) {
 // after returns the notes that a node keeps when it applies p.
 func (n notes) after(p workload.Plan, lost workload.Gaps) notes {
 	next := notes{}
-	if part := p.Features[notesName]; part != nil && (json.Unmarshal(part, &next) != nil || next == nil) {
+	part := p.Features[notesName]
+	unreadable := part != nil && (json.Unmarshal(part, &next) != nil || next == nil)
+	if unreadable {
 		return n
 	}
 	for key, had := range n {
@@ -115,7 +117,10 @@ func (s *Service) recall(ctx context.Context, w records.Writer) (again time.Dura
 	}
 	for key, n := range newest {
 		row, known := s.locations.Get(recordKey(key))
-		if !n.newer(note{row.Value, row.Revision}) || !known && len(s.locations.All()) >= maxLocations {
+		if !n.newer(note{Location: row.Value, Revision: row.Revision}) {
+			continue
+		}
+		if !known && len(s.locations.All()) >= maxLocations {
 			continue
 		}
 		n.Recalled = cmp.Or(n.Recalled, n.Revision)

@@ -164,7 +164,9 @@ func Check(ctx context.Context, t Target) (err error) {
 	}
 	defer r.Close()
 	got, err := io.ReadAll(io.LimitReader(r, int64(len(want))+1))
-	if err == nil && (!bytes.Equal(got, want) || !slices.Contains(list, Object{name, int64(len(want))})) {
+	listed := slices.Contains(list, Object{Name: name, Size: int64(len(want))})
+	intact := listed && bytes.Equal(got, want)
+	if err == nil && !intact {
 		return errors.New("the target accepted a test file but did not return it unchanged")
 	}
 	return err

@@ -118,11 +118,14 @@ func readRecord(path string) (r record, ok bool) {
 func (d Delivery) Due(path string, hasArchive bool) (current string, due bool) {
 	r, ok := readRecord(path)
 	if ok {
-		return r.Current, len(r.Moves) > 0 || r.Current != d.ID && (d.ID != "" || slices.Contains(r.Versions, ""))
+		interrupted := len(r.Moves) > 0
+		needsUpdate := r.Current != d.ID && (d.ID != "" || slices.Contains(r.Versions, ""))
+		return r.Current, interrupted || needsUpdate
 	}
 	_, ok = readRecord(d.Plain)
 	_, err := os.Lstat(path)
-	return d.ID, err == nil && (ok || d.ID != "" && hasArchive)
+	canAdopt := d.ID != "" && hasArchive
+	return d.ID, err == nil && (ok || canAdopt)
 }
 
 // Compare returns what a delivery would change. files is a tree.Tree in JSON.

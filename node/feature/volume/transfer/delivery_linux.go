@@ -407,7 +407,8 @@ func listing(archive []byte) tree.Tree {
 // rollback, which has no other way out.
 func (p *project) deliver(in io.Reader) (skipped string, err error) {
 	archive, err := io.ReadAll(io.LimitReader(in, workload.MaxFileBytes))
-	if err != nil || p.known && p.Current == p.ID {
+	alreadyDelivered := p.known && p.Current == p.ID
+	if err != nil || alreadyDelivered {
 		return "", err
 	}
 	files := listing(archive)

@@ -174,13 +174,15 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 		x.collectRecord(h)
 		return false, nil
 	}
-	if x.skipDevices && (h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock) {
+	isDevice := h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock
+	if x.skipDevices && isDevice {
 		return false, nil
 	}
 	if h.Name, err = x.local(h.Name); err != nil {
 		return false, err
 	}
-	if h.Typeflag != tar.TypeDir && (h.Name == "" || h.Name == ".") {
+	nameless := h.Name == "" || h.Name == "."
+	if h.Typeflag != tar.TypeDir && nameless {
 		return false, errors.New("nothing is left of its name")
 	} else if h.Name == "" {
 		return false, nil
@@ -189,7 +191,10 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 		return false, err
 	}
 	// A later entry replaces an earlier one. It never writes through a link.
-	if old, err := x.root.Lstat(h.Name); err == nil && (!old.IsDir() || h.Typeflag != tar.TypeDir) {
+	old, statErr := x.root.Lstat(h.Name)
+	exists := statErr == nil
+	bothDirectories := exists && old.IsDir() && h.Typeflag == tar.TypeDir
+	if exists && !bothDirectories {
 		if err := x.root.Remove(h.Name); err != nil {
 			return false, err
 		}
@@ -258,7 +263,8 @@ func attributeRecords(h *tar.Header) (map[string]string, error) {
 func (x *extractor) leave(name string) error {
 	for len(x.open) > 0 {
 		dir := x.open[len(x.open)-1]
-		if dir.Name == "." && name != "" && name != "." || strings.HasPrefix(name, dir.Name+"/") {
+		belowRoot := dir.Name == "." && name != "" && name != "."
+		if belowRoot || strings.HasPrefix(name, dir.Name+"/") {
 			break
 		}
 		if err := x.attributes(dir); err != nil {
@@ -367,4 +373,7 @@ func (x *extractor) attributes(h *tar.Header) error {
 }
 
 // xattr starts the PAX record of an extended attribute, and acl that of an ACL in text form.
-const xattr, acl = "SCHILY.xattr.", "SCHILY.acl."
+const (
+	xattr = "SCHILY.xattr."
+	acl   = "SCHILY.acl."
+)

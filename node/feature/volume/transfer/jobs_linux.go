@@ -206,7 +206,9 @@ func (j job) export(ctx context.Context, path string, resolved bool, out io.Writ
 	tar.Stderr = complaints
 	// Exit code 1 without a message means that files changed while they were read, which is normal
 	// while the service runs.
-	if err := tar.Run(); err != nil && (tar.ProcessState.ExitCode() != 1 || len(*complaints) > 0) {
+	err = tar.Run()
+	onlyChanged := err != nil && tar.ProcessState.ExitCode() == 1 && len(*complaints) == 0
+	if err != nil && !onlyChanged {
 		return api.Unavailablef("cannot archive %s with GNU tar: %w: %s",
 			path, err, strings.TrimSpace(string(*complaints)))
 	}
@@ -265,7 +267,9 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 		}
 	}
 	staged := pathOf(dir) + "/."
-	if old, err := os.Lstat(path); o.File || err == nil && !old.IsDir() {
+	existing, statErr := os.Lstat(path)
+	replacesFile := statErr == nil && !existing.IsDir()
+	if o.File || replacesFile {
 		staged = filepath.Join(pathOf(dir), filepath.Base(path))
 	}
 	setCreated(staged, cmp.Or(o.Created, created(path)))
@@ -279,7 +283,8 @@ func commit(path, staging string, o Options) (kept string, err error) {
 	if o.IfMissing && err == nil {
 		return "", os.RemoveAll(staging)
 	}
-	if o.File || err == nil && !old.IsDir() {
+	replacesFile := err == nil && !old.IsDir()
+	if o.File || replacesFile {
 		defer os.RemoveAll(staging)
 		dir, err := os.OpenFile(staging, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 		if err != nil {
@@ -292,7 +297,8 @@ func commit(path, staging string, o Options) (kept string, err error) {
 		}
 	}
 	// A plain rename replaces an empty directory, but it would also replace a file.
-	if err == nil && (staged != staging || !isEmpty(path)) {
+	hasContents := err == nil && (staged != staging || !isEmpty(path))
+	if hasContents {
 		kept = keptName(path)
 		// In this order, the old contents never have the name of a staging directory, which is deleted without asking.
 		if err = unix.Renameat2(unix.AT_FDCWD, staged, unix.AT_FDCWD, kept, unix.RENAME_NOREPLACE); err == nil {

@@ -261,14 +261,14 @@ func TestOneTurnPerKey(t *testing.T) {
 	var all turns
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	done, err := all.take(ctx, "a")
-	_, other := all.take(ctx, "b")
+	done, err := all.lock(ctx, "a")
+	_, other := all.lock(ctx, "b")
 	must(t, err, other)
-	if _, err := all.take(ctx, "a"); err == nil {
+	if _, err := all.lock(ctx, "a"); err == nil {
 		t.Error("a second caller was admitted")
 	}
 	go done()
-	_, err = all.take(t.Context(), "a")
+	_, err = all.lock(t.Context(), "a")
 	must(t, err)
 }
 

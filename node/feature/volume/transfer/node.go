@@ -69,13 +69,16 @@ func ServeNode(n *feature.Node) {
 // turns admits one caller per key at a time.
 type turns struct{ taken sync.Map }
 
-// take waits until key is free or ctx is done. The caller must call done to free the key.
-func (t *turns) take(ctx context.Context, key string) (done func(), err error) {
+// lock waits until key is free or ctx is done. The caller must call done to free the key.
+func (t *turns) lock(ctx context.Context, key string) (done func(), err error) {
 	mine := make(chan struct{})
 	for {
 		other, busy := t.taken.LoadOrStore(key, mine)
 		if !busy {
-			return func() { t.taken.Delete(key); close(mine) }, nil
+			return func() {
+				t.taken.Delete(key)
+				close(mine)
+			}, nil
 		}
 		select {
 		case <-other.(chan struct{}):
@@ -108,7 +111,7 @@ func (n local) runGuarded(ctx context.Context, j job, in io.Reader, out io.Write
 	return hostpath.Work(ctx, n.Paths, path, func(ctx context.Context) (result, error) {
 		if j.Do == doStat {
 			// A measurement may also hang on a mount below the path, so each place may block only one thread.
-			done, err := n.measuring.take(ctx, j.Place.String())
+			done, err := n.measuring.lock(ctx, j.Place.String())
 			if err != nil {
 				return result{}, err
 			}
@@ -185,7 +188,9 @@ func (n local) find(ctx context.Context, p Place) (string, error) {
 		return "", err
 	}
 	v := all[i]
-	if owner := v.Labels[workload.LabelApp]; p.App != "" && p.Definition.Name == "" && owner != "" && owner != p.App {
+	owner := v.Labels[workload.LabelApp]
+	mustBeOwn := p.App != "" && p.Definition.Name == ""
+	if mustBeOwn && owner != "" && owner != p.App {
 		return "", api.Conflictf("volume %s belongs to another app", v.Name)
 	}
 	if v.Driver != "local" || v.Options["device"] != "" || v.Options["type"] != "" {

@@ -7,7 +7,10 @@ import (
 
 // A staging directory and the replaced contents are named after their place, followed by one of these
 // and an ID or time.
-const newSuffix, oldSuffix = ".piccolo-new-", ".piccolo-old-"
+const (
+	newSuffix = ".piccolo-new-"
+	oldSuffix = ".piccolo-old-"
+)
 
 // siblings returns the paths that consist of path, suffix and any text, in sorted order.
 func siblings(path, suffix string) []string {

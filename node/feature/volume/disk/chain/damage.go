@@ -156,7 +156,7 @@ func (l *Log) cutBack(id string, intact *Point) (bool, error) {
 		chains[i].Until = max(intact.Time, 1)
 	}
 	defer l.notify()
-	return true, l.save(index{l.index.Applied, chains, l.index.Pins, l.index.Gaps})
+	return true, l.save(index{Applied: l.index.Applied, Chains: chains, Pins: l.index.Pins, Gaps: l.index.Gaps})
 }
 
 type paused struct {

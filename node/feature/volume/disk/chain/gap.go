@@ -22,7 +22,7 @@ func (l *Log) AddGap(from, to int64) error {
 		next := l.index
 		chains := l.chains()
 		next.Gaps = nil
-		for _, g := range append(slices.Clone(l.index.Gaps), Gap{l.end.Position, from, to}) {
+		for _, g := range append(slices.Clone(l.index.Gaps), Gap{Position: l.end.Position, From: from, To: to}) {
 			if g.From < g.To && slices.ContainsFunc(chains, func(c Chain) bool { return c.Contains(g.Position) }) {
 				next.Gaps = append(next.Gaps, g)
 			}

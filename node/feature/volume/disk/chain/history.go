@@ -212,7 +212,11 @@ func (l *Log) writeBase(ctx context.Context, c *Chain, image io.ReaderAt) error 
 		if err := l.withRoom(func() error { return l.mayGrow(c.Bytes, int64(len(out))) }); err != nil {
 			return err
 		}
-		if err := l.withRoom(func() error { _, err := file.WriteAt(out, c.Bytes); return err }); err != nil {
+		write := func() error {
+			_, err := file.WriteAt(out, c.Bytes)
+			return err
+		}
+		if err := l.withRoom(write); err != nil {
 			return err
 		}
 		f.Reset()

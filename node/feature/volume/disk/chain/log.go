@@ -121,14 +121,16 @@ func (l *Log) load() error {
 		length, stamp, err := Seek(r, Forever)
 		r.Close()
 		if length > 0 {
-			l.end = Point{from + Position(length), stamp}
+			l.end = Point{Position: from + Position(length), Stamp: stamp}
 		}
 		if err != nil && !errors.Is(err, ErrDamaged) {
 			return err
 		}
 		// A power cut tears only the last segment. Other damage stays in the log, so that Apply reports it.
 		condition := Intact
-		if _, found := l.segments[n]; n < last && (err != nil || !found) {
+		_, found := l.segments[n]
+		damagedOrMissing := err != nil || !found
+		if n < last && damagedOrMissing {
 			condition = Broken
 		} else if err != nil {
 			condition = l.classifyTail(from + Position(length))

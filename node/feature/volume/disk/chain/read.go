@@ -114,7 +114,7 @@ func (l *Log) At(c Chain, until int64) (Point, error) {
 	if err != nil || length == 0 {
 		return c.Start, err
 	}
-	return Point{l.after(c.Start.Position, length), stamp}, nil
+	return Point{Position: l.after(c.Start.Position, length), Stamp: stamp}, nil
 }
 
 // after returns the position that is length bytes after from.

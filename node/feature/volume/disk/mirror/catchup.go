@@ -149,10 +149,11 @@ func (c *scan) examine(offset int64, theirs *digest) (bool, error) {
 		spare = nil
 	}
 	err := c.w.read(c.w.image.readChunk, c.buf, offset, spare)
+	copyCanRepair := yield && errors.Is(err, chain.ErrBadBlock)
 	switch {
 	case c.s.ctx.Err() != nil:
 		return false, context.Cause(c.s.ctx)
-	case err != nil && (!yield || !errors.Is(err, chain.ErrBadBlock)):
+	case err != nil && !copyCanRepair:
 		return false, c.w.readFailed(err)
 	case err == nil && theirs != nil && digestOf(c.by, c.buf) == *theirs:
 		return false, nil

@@ -241,11 +241,14 @@ func (d *Disk) become() error {
 	case s.Record.Retired(d.Node):
 		return d.retire()
 	}
-	if _, isCopy := s.Record.Copy(d.Node); d.replica != nil || !isCopy && !s.Writes() {
+	_, isCopy := s.Record.Copy(d.Node)
+	hasRole := isCopy || s.Writes()
+	if d.replica != nil || !hasRole {
 		return nil
 	}
 	flags := os.O_CREATE
-	if s.Writes() && (s.Usable || s.Record.Phase != state.Creating) {
+	hasData := s.Usable || s.Record.Phase != state.Creating
+	if s.Writes() && hasData { // an empty image must not take the place of a missing one
 		flags = 0
 	}
 	image, err := d.openImage(flags, true)

@@ -105,7 +105,9 @@ func (d *Disk) restorable(ctx context.Context, mark chain.Stamp, check bool) (ch
 	}
 	for {
 		changed := d.log.Changed()
-		if c, ok := d.log.History().Growing(); ok && (!check || !d.checkBriefly(ctx, c.ID)) {
+		c, growing := d.log.History().Growing()
+		damaged := growing && check && d.checkBriefly(ctx, c.ID)
+		if growing && !damaged {
 			return c.End, nil
 		}
 		select {

@@ -311,10 +311,12 @@ func (im *image) replay(id uint64, size int64) error {
 		} else if !unreadable(err) {
 			return err
 		}
-		switch outdated := slices.Contains(b.sums, found) || b.sums[0] == noSum; {
+		floorIsNewest := b.floor == len(b.sums)-1
+		outdated := slices.Contains(b.sums, found) || b.sums[0] == noSum
+		switch {
 		case slices.Contains(b.sums[b.floor:], found):
 			im.setSum(offset, found)
-		case b.data != nil && (outdated || b.floor == len(b.sums)-1):
+		case b.data != nil && (outdated || floorIsNewest):
 			if _, err := im.file.WriteAt(append(buf[:0], b.data...), offset); err != nil {
 				return err
 			}

@@ -209,12 +209,12 @@ func (l *link) dial() (net.Conn, error) {
 	defer cancel()
 	conn, err := l.d.Dial(ctx, l.node)
 	if err == nil || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) {
-		l.noteAlive() // the node is up, and its process may be restarting
+		l.markAlive() // the node is up, and its process may be restarting
 	}
 	return conn, err
 }
 
-func (l *link) noteAlive() {
+func (l *link) markAlive() {
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()
 	l.heard = machine.Uptime()
@@ -302,7 +302,7 @@ func (l *link) receive(s *session, conn net.Conn) error {
 		if err != nil {
 			return err
 		}
-		l.noteAlive()
+		l.markAlive()
 		var at position
 		switch {
 		case m.kind == kindBusy:

@@ -172,12 +172,16 @@ func (d *Disk) scrub(ctx context.Context, im *image, check func([]byte, int64) e
 		return ctx.Err()
 	}
 	return errors.Join(failure, err, d.update(func(s *stored) {
-		s.Suspect = s.Suspect && (s.Led == 0 || !intact) // a copy is repaired by its catch-up
-		switch age := time.Since(time.Unix(s.DamagedAt, 0)); {
+		if s.Led != 0 && intact { // a copy is repaired by its catch-up instead
+			s.Suspect = false
+		}
+		age := time.Since(time.Unix(s.DamagedAt, 0))
+		expired := age > repairedTime && (!s.Lost || age > lostTime)
+		switch {
 		case s.DamagedAt == 0:
 		case age.Abs() > 12*lostTime: // the clock was not set yet
 			s.DamagedAt = max(time.Now().Unix(), 1)
-		case !s.Suspect && age > repairedTime && (!s.Lost || age > lostTime):
+		case !s.Suspect && expired:
 			s.DamagedAt = 0
 			s.Lost = false
 		}

@@ -141,16 +141,19 @@ func (p *parser) next() (message, error) {
 }
 
 func (p *parser) valid(m message, length int64) bool {
-	batch := m.offset >= 0 && m.offset < p.size && m.offset%batchSize == 0
+	onDisk := m.offset >= 0 && m.offset < p.size
+	batch := onDisk && m.offset%batchSize == 0
 	switch m.kind {
 	case kindWrite:
-		return length <= maxWrite && m.offset >= 0 && m.offset <= p.size-length && (m.offset|length)%blockSize == 0
+		fits := m.offset >= 0 && m.offset <= p.size-length
+		wholeBlocks := (m.offset|length)%blockSize == 0
+		return length <= maxWrite && fits && wholeBlocks
 	case kindCompare, kindCompareSums:
 		return batch && length == 0
 	case kindDigests:
 		return batch && length == min(p.size-m.offset, batchSize)/chunkSize*int64(len(digest{}))
 	case kindFetch:
-		return m.offset >= 0 && m.offset < p.size && m.offset%chunkSize == 0 && length == 0
+		return onDisk && m.offset%chunkSize == 0 && length == 0
 	case kindChunk:
 		return length == chunkSize
 	case kindMark, kindCut, kindAck, kindBusy, kindKeep:

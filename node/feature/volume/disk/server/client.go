@@ -101,7 +101,10 @@ func (c *Client) Run(ctx context.Context) error {
 		c.mu.Unlock()
 		scope, cancel := context.WithCancel(ctx)
 		done := make(chan struct{})
-		stop = func() { cancel(); <-done }
+		stop = func() {
+			cancel()
+			<-done
+		}
 		go func() {
 			defer close(done)
 			c.follow(scope, disks, func(id string, m *mounter) { workers.Go(func() { c.keepMounted(ctx, id, m) }) })
@@ -112,7 +115,11 @@ func (c *Client) Run(ctx context.Context) error {
 // follow keeps the service running with the given disks, until ctx is done or the service is no longer needed.
 func (c *Client) follow(ctx context.Context, disks []Disk, start func(string, *mounter)) {
 	disks = slices.DeleteFunc(slices.Clone(disks), func(d Disk) bool {
-		return checkID(d.Record.ID) != nil || d.Remove && !exists(DiskDir(c.opts.DataDir, d.Record.ID))
+		if checkID(d.Record.ID) != nil {
+			return true
+		}
+		alreadyRemoved := d.Remove && !exists(DiskDir(c.opts.DataDir, d.Record.ID))
+		return alreadyRemoved
 	})
 	kept := slices.ContainsFunc(disks, func(d Disk) bool { return !d.Remove })
 	if len(disks) == 0 && !inUse(c.opts.DataDir) {
@@ -197,7 +204,9 @@ func (c *Client) install(ctx context.Context, restart bool) error {
 	options := &installOptions{Node: c.opts.Node, DataDir: c.opts.DataDir, Program: c.opts.Program, Restart: restart}
 	err := c.run(ctx, step{Do: doInstall, Options: options})
 	// If the file is newer than the daemon, another restart would not make the two match either.
-	c.installed = c.installed || err == nil && restart
+	if err == nil && restart {
+		c.installed = true
+	}
 	return err
 }
 
@@ -251,7 +260,8 @@ func (c *Client) report() {
 			s.NearlyFull = m.nearlyFull
 			s.Full = m.full
 		}
-		if d, damaged := readDamage(id, v); damaged || s.Mounted && m.mount.Errors {
+		mountHasErrors := s.Mounted && m.mount.Errors
+		if d, damaged := readDamage(id, v); damaged || mountHasErrors {
 			s.Corrupt = true
 			s.Problem = cmp.Or(v.Status.Problem, d.Failure)
 		}

@@ -211,7 +211,10 @@ func (d *device) answer(slot []byte) uint32 {
 			length = 8
 		}
 	case fuseInit:
-		const bigWrites, maxPages = 1 << 5, 1 << 22
+		const (
+			bigWrites = 1 << 5
+			maxPages  = 1 << 22
+		)
 		order.PutUint32(body, 7) // protocol 7.31
 		order.PutUint32(body[4:], 31)
 		order.PutUint32(body[12:], bigWrites|maxPages)

@@ -181,7 +181,10 @@ func (k *keeper) open() (err error) {
 	}
 	ctx, cancel := context.WithCancel(k.ctx)
 	result := make(chan error, 1)
-	go func() { defer cancel(); result <- engine.Run(ctx) }()
+	go func() {
+		defer cancel()
+		result <- engine.Run(ctx)
+	}()
 	k.update(func() {
 		k.engine = engine
 		k.problem = ""

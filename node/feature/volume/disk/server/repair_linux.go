@@ -43,10 +43,17 @@ func (d damage) save(id string) error {
 
 // markedBad reports whether the device's superblock records errors. ext4 would mount it anyway.
 func markedBad(device *os.File) bool {
-	const state, withErrors, errorCount = 0x3a, 2, 0x194
+	const (
+		state      = 0x3a
+		withErrors = 2
+		errorCount = 0x194
+	)
 	super := make([]byte, 1024)
 	_, err := device.ReadAt(super, 1024)
-	return err == nil && (super[state]&withErrors != 0 || binary.LittleEndian.Uint32(super[errorCount:]) != 0)
+	if err != nil {
+		return false
+	}
+	return super[state]&withErrors != 0 || binary.LittleEndian.Uint32(super[errorCount:]) != 0
 }
 
 // repair makes a snapshot of an unmounted disk, runs e2fsck through the mirror, and mounts the disk.

@@ -39,7 +39,12 @@ const (
 )
 
 // The names in systemd's descriptor store are these prefixes, followed by the name of a device or the ID of a disk.
-const connectionPrefix, requestsPrefix, journalsPrefix, statePrefix = "fuse.", "requests.", "journals.", "state."
+const (
+	connectionPrefix = "fuse."
+	requestsPrefix   = "requests."
+	journalsPrefix   = "journals."
+	statePrefix      = "state."
+)
 
 // service is the process of piccolo-disk.service.
 type service struct {
@@ -110,7 +115,10 @@ func Main(ctx context.Context, node, dataDir string, logger *slog.Logger) error 
 		s.reconcile()
 	})
 	done := make(chan struct{})
-	go func() { s.running.Wait(); close(done) }()
+	go func() {
+		s.running.Wait()
+		close(done)
+	}()
 	select {
 	case <-done:
 	case <-restart.Done():
@@ -283,7 +291,8 @@ func (s *service) handle(conn *net.UnixConn) {
 	if err != nil {
 		answer = reply[any]{Error: err.Error()}
 	}
-	if attached != nil && (err != nil || r.Op != opAttach && r.Op != opWatch) {
+	keeperOwnsFile := err == nil && (r.Op == opAttach || r.Op == opWatch)
+	if attached != nil && !keeperOwnsFile {
 		attached.Close()
 	}
 	_ = json.NewEncoder(conn).Encode(answer) // the caller may be gone
@@ -415,7 +424,9 @@ func (s *service) snapshot() snapshot {
 	all := snapshot{Binary: binaryID(), Disks: map[string]view{}}
 	for id, k := range keepers {
 		// A disk that is being opened has no status yet.
-		if v := k.view(); v.Record.ID != "" || v.Status.Promised != 0 || v.Status.Problem != "" || k.removing() {
+		v := k.view()
+		hasStatus := v.Record.ID != "" || v.Status.Promised != 0 || v.Status.Problem != ""
+		if hasStatus || k.removing() {
 			all.Disks[id] = v
 		}
 	}

@@ -69,7 +69,8 @@ func (l Local) Cloned() bool { return l.Writes() && l.Outdated == l.Record.Epoch
 // connected writer, the node must stop acknowledging before it stores the state.
 func (l Local) Apply(r Record) (Local, bool) {
 	if r.Asking != 0 {
-		if r.Asking < l.Promised || r.Asking == l.Promised && l.Asked {
+		alreadyAsked := r.Asking == l.Promised && l.Asked
+		if r.Asking < l.Promised || alreadyAsked {
 			return l, false
 		}
 		l.Promised = r.Asking
@@ -92,7 +93,8 @@ func (l Local) Apply(r Record) (Local, bool) {
 		l.Stale = r.Writer != l.Node && mayHaveExtraWrites
 	}
 	unknownTicket := func(c Copy) bool { return c.Current && l.Ticket(c.Node) == 0 }
-	if l.Writes() && r.Phase != Creating && (l.Missed(r.Run) || slices.ContainsFunc(r.Copies, unknownTicket)) {
+	looksCloned := l.Missed(r.Run) || slices.ContainsFunc(r.Copies, unknownTicket)
+	if l.Writes() && r.Phase != Creating && looksCloned {
 		l.Outdated = r.Epoch
 	}
 	l.Alone = l.Alone && l.waits()
@@ -166,7 +168,11 @@ func (l Local) MayFlush(answer func(node string) Answer) bool {
 // MayMount reports whether the writer may mount the disk. After a reboot its record may be outdated, so it first needs
 // an answer from every copy that could have replaced it.
 func (l Local) MayMount(answer func(node string) Answer) bool {
-	return l.Record.Phase != Releasing && (l.Alone || l.answered(answer, func(Answer) bool { return true }))
+	if l.Record.Phase == Releasing {
+		return false
+	}
+	anyAnswer := func(Answer) bool { return true }
+	return l.Alone || l.answered(answer, anyAnswer)
 }
 
 // Drained reports whether every copy that the writer waits for has every write. MaxLoss does not apply.

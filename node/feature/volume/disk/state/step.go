@@ -127,10 +127,11 @@ func (r *Record) addCopy(node string) {
 // MayTakeOver reports whether node has an image that could become the writer's.
 func MayTakeOver(r Record, f Facts, node string) bool {
 	s := f.Nodes[node].Status
+	hasImage := f.up(node) && s.Usable
 	if !r.Verified(f.Cluster) {
-		return f.up(node) && s.Usable && s.Promised == f.Cluster && newest(r, f).Phase != Creating
+		return hasImage && s.Promised == f.Cluster && newest(r, f).Phase != Creating
 	}
-	return f.up(node) && s.Usable && r.Phase != Creating && slices.Contains(r.Nodes(), node)
+	return hasImage && r.Phase != Creating && slices.Contains(r.Nodes(), node)
 }
 
 // Takeover returns the record in which node is the writer, whatever writes it lacks. It needs the user's consent.
@@ -207,7 +208,9 @@ type step struct {
 
 // elapsed reports whether have has reached need. If not, it asks for another step at that time.
 func (s *step) elapsed(have, need time.Duration) bool {
-	if left := need - have; left > 0 && (s.again == 0 || left < s.again) {
+	left := need - have
+	soonest := s.again == 0 || left < s.again
+	if left > 0 && soonest {
 		s.again = left
 	}
 	return have >= need
@@ -281,7 +284,10 @@ func (s *step) release(links []Link) {
 // be kept when it returns.
 func (s *step) replace() {
 	r := s.r
-	r.Copies = slices.DeleteFunc(r.Copies, func(c Copy) bool { _, member := s.Nodes[c.Node]; return !member })
+	r.Copies = slices.DeleteFunc(r.Copies, func(c Copy) bool {
+		_, member := s.Nodes[c.Node]
+		return !member
+	})
 	maps.DeleteFunc(r.Expires, func(id string, at int64) bool {
 		_, member := s.Nodes[id]
 		return !member || s.elapsed(0, time.Unix(at, 0).Sub(s.Now))
