@@ -22,11 +22,14 @@ func (m *manager) acknowledge(ctx context.Context, p auth.Principal, id string) 
 	return m.clearAlert(ctx, p, id, true)
 }
 
-func (m *manager) clearAlert(ctx context.Context, p auth.Principal, id string, muteIfActive bool) (out api.Acknowledgement, err error) {
+func (m *manager) clearAlert(
+	ctx context.Context, p auth.Principal, id string, muteIfActive bool,
+) (out api.Acknowledgement, err error) {
 	alerts := m.h.Cluster.Alerts()
 	var app, node string
 	if i := slices.IndexFunc(alerts, func(a workload.Alert) bool { return a.ID == id }); i >= 0 {
-		app, node = alerts[i].App, alerts[i].Node
+		app = alerts[i].App
+		node = alerts[i].Node
 	}
 	if err := auth.Authorize(p, auth.AlertsWrite, auth.OfApp(app)); err != nil {
 		return out, err

@@ -27,8 +27,8 @@ type applyFlags struct {
 	DryRun bool   `help:"validate the file without applying it" flag:"dry-run"`
 }
 
-// ApplyFile decodes a YAML file, or the standard input for "-", into v and calls apply. It adds the line number to an error
-// in a field of an alert configuration.
+// ApplyFile decodes a YAML file, or the standard input for "-", into v and calls apply. It adds the line number to an
+// error in a field of an alert configuration.
 func ApplyFile(ctx context.Context, file string, v any, apply func() error) error {
 	text, err := op.TerminalOf(ctx).ReadFile(file)
 	if err != nil {
@@ -196,7 +196,8 @@ func decodeFields(n *yaml.Node, v reflect.Value) error {
 		i := slices.Index(names, key.Value)
 		switch {
 		case i < 0:
-			return fmt.Errorf("line %d: unknown key %q: must be one of %s", key.Line, topology.Shorten(key.Value), strings.Join(names, ", "))
+			return fmt.Errorf("line %d: unknown key %q: must be one of %s",
+				key.Line, topology.Shorten(key.Value), strings.Join(names, ", "))
 		case slices.Contains(seen, key.Value):
 			return fmt.Errorf("line %d: duplicate key %s", key.Line, key.Value)
 		}

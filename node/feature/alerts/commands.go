@@ -13,8 +13,8 @@ import (
 func Commands() []op.Command {
 	return append([]op.Command{{
 		Path: "alert ack", Args: "ID", Usage: "acknowledge an alert",
-		Help: "An alert about a past event is removed. Any other alert stays active until its cause is resolved, but is no longer " +
-			"repeated or escalated.",
+		Help: "An alert about a past event is removed. " +
+			"Any other alert stays active until its cause is resolved, but is no longer repeated or escalated.",
 		Examples: []string{"piccolo alert ack NodeLost-n-6763e580b377"},
 		Action:   op.Custom(runAcknowledge),
 	}, {
@@ -23,9 +23,15 @@ func Commands() []op.Command {
 		Action:   op.Custom(runConfig),
 	}, {
 		Path: "alert apply", Args: "FILE", Usage: "replace the channels, rules and routes from a file",
-		Help: "FILE is a YAML file, or - for standard input. This example notifies a phone of all warnings and errors, and of " +
-			"overheating nodes:\n\n  channels:\n    - {name: phone, type: ntfy, url: \"https://ntfy.sh/YOUR-TOPIC\"}\n  rules:\n" +
-			"    - name: hot\n      when: any(nodes, .temperature > 75)\n      clear: all(nodes, .temperature < 70)\n      for: 5m",
+		Help: "FILE is a YAML file, or - for standard input. " +
+			"This example notifies a phone of all warnings and errors, and of overheating nodes:\n\n" +
+			"  channels:\n" +
+			"    - {name: phone, type: ntfy, url: \"https://ntfy.sh/YOUR-TOPIC\"}\n" +
+			"  rules:\n" +
+			"    - name: hot\n" +
+			"      when: any(nodes, .temperature > 75)\n" +
+			"      clear: all(nodes, .temperature < 70)\n" +
+			"      for: 5m",
 		Examples: []string{"piccolo alert apply alerts.yaml", "piccolo alert apply --dry-run alerts.yaml"},
 		Action:   op.Custom(runApply),
 	}, {
@@ -49,7 +55,8 @@ func runAcknowledge(ctx context.Context, c op.Doer, id string) (op.Output, error
 func runConfig(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
 	config, err := api.GetAlertConfig.Call(ctx, c, op.None{})
 	if err == nil && len(config.Channels) == 0 {
-		op.TerminalOf(ctx).Note("No channels are configured, so no notifications are sent. See `piccolo alert apply --help`.")
+		op.TerminalOf(ctx).Note("No channels are configured, so no notifications are sent. " +
+			"See `piccolo alert apply --help`.")
 	}
 	return op.Output{Value: config, YAML: true}, err
 }

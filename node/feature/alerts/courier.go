@@ -108,7 +108,8 @@ func (c *courier) step(ctx context.Context) time.Duration {
 // save stores the outbox. An unchanged outbox is not rewritten, so retries cause no flash wear.
 func (c *courier) save(ctx context.Context) error {
 	r, err := c.outboxes.Read(ctx, c.channel.Name)
-	if err == nil && !sameJSON(r.Value, c.outbox) || errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrUnreadable) {
+	differs := err == nil && !sameJSON(r.Value, c.outbox)
+	if differs || errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrUnreadable) {
 		err = c.writer.Commit(ctx, c.outboxes.Put(c.channel.Name, r.Revision, c.outbox, store.Urgent()))
 	}
 	c.unsaved = err != nil

@@ -76,7 +76,8 @@ func (l *leader) dropOrphans(ctx context.Context) error {
 			continue
 		}
 		err := l.writer.Commit(ctx, l.outboxes.Delete(r.Key, r.Revision))
-		if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrConflict) { // not a concurrent change
+		// Not a concurrent change.
+		if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrConflict) {
 			return err
 		}
 	}

@@ -57,8 +57,14 @@ func Serve(h *feature.Host) {
 	op.Handle(h.Router, api.GetAlertConfig, m.getAlertConfig)
 	op.Handle(h.Router, api.PutAlertConfig, m.putAlertConfig)
 	op.Handle(h.Router, api.TestChannel, m.testChannel)
-	const inputs = master.NodesChanged | master.ReportsChanged | master.AppsChanged | master.AlertsChanged | master.FeaturesChanged
-	h.Add(master.Controller{Lead: m.lead, Wake: m.changed.send, WakeOn: inputs, Inputs: []records.Input{m.silencer.silences}})
+	const inputs = master.NodesChanged | master.ReportsChanged | master.AppsChanged |
+		master.AlertsChanged | master.FeaturesChanged
+	h.Add(master.Controller{
+		Lead:   m.lead,
+		Wake:   m.changed.send,
+		WakeOn: inputs,
+		Inputs: []records.Input{m.silencer.silences},
+	})
 	h.Hooks.AlertsUse = func(secret string) bool { return m.current().Uses(secret) }
 	h.APIHooks.MarkSilenced = m.markSilenced
 }
@@ -104,7 +110,9 @@ func (m *manager) getAlertConfig(context.Context, auth.Principal, op.None) (aler
 	return m.current(), nil
 }
 
-func (m *manager) putAlertConfig(ctx context.Context, _ auth.Principal, r api.AlertConfigChange) (alerting.Config, error) {
+func (m *manager) putAlertConfig(
+	ctx context.Context, _ auth.Principal, r api.AlertConfigChange,
+) (alerting.Config, error) {
 	c := r.Config
 	if err := c.Validate(m.secret); err != nil {
 		return c, err
@@ -115,13 +123,15 @@ func (m *manager) putAlertConfig(ctx context.Context, _ auth.Principal, r api.Al
 	have := m.current()
 	read := c.Revision
 	if read != 0 && read != have.Revision {
-		return c, fmt.Errorf("%w: the configuration has changed since revision %d: run `piccolo alert config` to get the latest version", store.ErrConflict, read)
+		return c, fmt.Errorf("%w: the configuration has changed since revision %d: "+
+			"run `piccolo alert config` to get the latest version", store.ErrConflict, read)
 	}
 	if r.DryRun {
 		return c, nil
 	}
 	var err error
-	c.Revision, have.Revision = 0, 0
+	c.Revision = 0
+	have.Revision = 0
 	switch {
 	case m.config.Has(configKey) && sameJSON(c, have): // a write would restart the timers of the rules
 	case read != 0:

@@ -88,7 +88,8 @@ func (s silencer) add(ctx context.Context, p auth.Principal, r api.SilenceReques
 	const hours = alerting.MaxSilence / time.Hour
 	lasts := time.Duration(r.For)
 	if lasts < time.Second || lasts > alerting.MaxSilence {
-		return out, api.Invalidf("invalid silence duration %s: must be between 1s and %dh (%d days)", lasts, hours, hours/24)
+		return out, api.Invalidf("invalid silence duration %s: must be between 1s and %dh (%d days)",
+			lasts, hours, hours/24)
 	}
 	if len(r.Comment)+len(r.Kind) > maxText {
 		return out, api.Invalidf("silence: comment and kind together exceed %d bytes", maxText)
@@ -148,7 +149,8 @@ func (s silencer) prune(ctx context.Context, w records.Writer) (again time.Durat
 // resolved reports whether x acknowledges an alert that has been resolved. The alerts of a lost node are not listed,
 // but are not resolved either.
 func (s silencer) resolved(x alerting.Silence) bool {
-	if x.Alert == "" || slices.ContainsFunc(s.Cluster.Alerts(), func(a workload.Alert) bool { return a.ID == x.Alert }) {
+	isSilenced := func(a workload.Alert) bool { return a.ID == x.Alert }
+	if x.Alert == "" || slices.ContainsFunc(s.Cluster.Alerts(), isSilenced) {
 		return false
 	}
 	return !slices.ContainsFunc(s.Cluster.Nodes(), func(n topology.Node) bool { return n.ID == x.Node && n.Lost() })

@@ -26,13 +26,14 @@ func silenceCommands() []op.Command {
 		Action: op.Custom(runSilence),
 	}, {
 		Path: "alert silences", Usage: "list the silences and acknowledgements", Stale: true,
-		Action: op.Table(ListSilences, "No silences found.", []string{"ID", "FOR", "ENDS", "BY", "COMMENT"}, func(s alerting.Silence) []any {
-			var ends any = s.Until
-			if s.Alert != "" {
-				ends = "with the alert"
-			}
-			return []any{s.ID, describe(s), ends, s.By, s.Comment}
-		}),
+		Action: op.Table(ListSilences, "No silences found.", []string{"ID", "FOR", "ENDS", "BY", "COMMENT"},
+			func(s alerting.Silence) []any {
+				var ends any = s.Until
+				if s.Alert != "" {
+					ends = "with the alert"
+				}
+				return []any{s.ID, describe(s), ends, s.By, s.Comment}
+			}),
 	}, {
 		Path: "alert unsilence", Args: "ID", Usage: "remove a silence or an acknowledgement",
 		Examples: []string{"piccolo alert unsilence k3m7x2qa"},
@@ -55,8 +56,10 @@ func runSilence(ctx context.Context, c op.Doer, f silenceFlags) (op.Output, erro
 	if err != nil {
 		return op.Output{}, err
 	}
-	text := fmt.Sprintf("Silence %s created for %s, until %s.", s.ID, describe(s), s.Until.Local().Format(time.DateTime))
-	if alerts, err := api.ListAlerts.Call(ctx, c, op.None{}); err == nil && s.Kind != "" && !slices.ContainsFunc(alerts, s.Matches) {
+	text := fmt.Sprintf("Silence %s created for %s, until %s.",
+		s.ID, describe(s), s.Until.Local().Format(time.DateTime))
+	alerts, err := api.ListAlerts.Call(ctx, c, op.None{})
+	if err == nil && s.Kind != "" && !slices.ContainsFunc(alerts, s.Matches) {
 		text += " No active alert matches it. Run `piccolo alert ls` to see the kinds of the active alerts."
 	}
 	return op.Output{Value: s, Text: text}, nil
