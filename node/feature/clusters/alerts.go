@@ -30,7 +30,8 @@ func lostChildren(children []workload.ChildCluster) (out []workload.Alert) {
 				Cluster:  c.Name,
 				Severity: workload.SeverityWarning,
 				Message:  "child cluster " + c.Name + " is not connected",
-				Hint:     "check its power and network, or run `piccolo cluster rm " + c.Name + "` if it no longer exists",
+				Hint: "check its power and network, " +
+					"or run `piccolo cluster rm " + c.Name + "` if it no longer exists",
 			})
 		}
 	}
@@ -71,7 +72,8 @@ func repeated(cluster string, s *workload.ClusterSummary, active []workload.Aler
 		switch i := slices.IndexFunc(ofChild, func(o workload.Alert) bool { return o.ID == id }); {
 		case i < 0 && a.Silenced:
 			continue
-		case i >= 0 && ofChild[i].Severity == a.Severity: // a measurement in the message must not cause a write each time
+		// A measurement in the message must not cause a write each time.
+		case i >= 0 && ofChild[i].Severity == a.Severity:
 			out = append(out, ofChild[i])
 			continue
 		}

@@ -81,7 +81,8 @@ func (m *manager) appState(a clusterApp, c workload.ChildCluster) workload.Clust
 	case st.Current && !c.Connected:
 		st.Reason = "the cluster is not connected: showing the last known state"
 	case st.Current:
-		st.Reason, st.ReasonMarks = there.Reason, there.ReasonMarks
+		st.Reason = there.Reason
+		st.ReasonMarks = there.ReasonMarks
 	case m.lostSince(a.Revision, c.ID):
 		st.Reason = "the parent cluster was restored after the last deploy: deploy the app again"
 	case whyIgnored(c.Summary, a.App.Name) != "":
@@ -115,14 +116,16 @@ func whyIgnored(s workload.ClusterSummary, name string) string {
 	return ""
 }
 
-// lostSince reports whether the records of both a revision and the child predate a restore. Changes made after the backup
-// are lost, so such records must not be acted on.
+// lostSince reports whether the records of both a revision and the child predate a restore. Changes made after the
+// backup are lost, so such records must not be acted on.
 func (m *manager) lostSince(r workload.ClusterRevision, id string) bool {
 	c, _ := m.children.Get(id)
 	return r.Epoch < m.h.Epoch().Number && c.Value.Epoch < m.h.Epoch().Number
 }
 
-func (m *manager) putClusterApp(ctx context.Context, p auth.Principal, r api.ClusterAppRequest) (_ workload.ClusterAppStatus, err error) {
+func (m *manager) putClusterApp(
+	ctx context.Context, p auth.Principal, r api.ClusterAppRequest,
+) (_ workload.ClusterAppStatus, err error) {
 	if err := auth.Authorize(p, auth.AppsWrite, auth.OfApp(r.Name)); err != nil {
 		return workload.ClusterAppStatus{}, err
 	}
@@ -133,7 +136,8 @@ func (m *manager) putClusterApp(ctx context.Context, p auth.Principal, r api.Clu
 	if err := m.checkSelector(a.Selector); err != nil {
 		return workload.ClusterAppStatus{}, err
 	}
-	if topology.Understood(m.h.Masters(), 3, "") == nil { // an older leader would neither send images nor wait for a canary
+	// An older leader would neither send images nor wait for a canary.
+	if topology.Understood(m.h.Masters(), 3, "") == nil {
 		if a.App, err = m.pinImages(a.App); err != nil {
 			return workload.ClusterAppStatus{}, err
 		}
@@ -145,7 +149,8 @@ func (m *manager) putClusterApp(ctx context.Context, p auth.Principal, r api.Clu
 	list := m.appStates()
 	i := slices.IndexFunc(list, func(s workload.ClusterAppStatus) bool { return s.Name == a.App.Name })
 	if i < 0 {
-		return workload.ClusterAppStatus{}, fmt.Errorf("%w: app %s was removed concurrently", topology.ErrTransition, a.App.Name)
+		return workload.ClusterAppStatus{}, fmt.Errorf("%w: app %s was removed concurrently",
+			topology.ErrTransition, a.App.Name)
 	}
 	return list[i], nil
 }
@@ -214,9 +219,14 @@ func (m *manager) dueApps(c workload.ChildCluster, s *session) (out []delivery) 
 			continue
 		}
 		v := version{revision: a.Revision, removed: a.Removed}
-		out = append(out, delivery{name: a.App.Name, version: v, state: string(app.State), send: func(ctx context.Context) error {
-			return m.sendApp(ctx, c.ID, childAPI{session: s, user: a.By}, a)
-		}})
+		out = append(out, delivery{
+			name:    a.App.Name,
+			version: v,
+			state:   string(app.State),
+			send: func(ctx context.Context) error {
+				return m.sendApp(ctx, c.ID, childAPI{session: s, user: a.By}, a)
+			},
+		})
 	}
 	return out
 }
@@ -282,7 +292,8 @@ func (m *manager) deploy(ctx context.Context, parent string, a workload.ClusterA
 		_, err = api.RemoveApp.Run(ctx, m.h.Router, p, a.App.Name)
 		return err
 	case err == nil && record.Stopped:
-		return api.Conflictf("app %s is stopped in this cluster and is not updated until it is started there", a.App.Name)
+		return api.Conflictf("app %s is stopped in this cluster and is not updated until it is started there",
+			a.App.Name)
 	}
 	app := a.App
 	for _, f := range a.Files {

@@ -28,8 +28,8 @@ func (a clusterApp) withheld(child string) bool {
 	return a.Trial != nil && !a.Trial.Passed && a.Trial.Canary != child
 }
 
-// newTrial returns the trial for the next revision of an app, or nil if that is not an update. A corrected update goes to
-// the same canary, so that repeated attempts do not break one child after another.
+// newTrial returns the trial for the next revision of an app, or nil if that is not an update. A corrected update goes
+// to the same canary, so that repeated attempts do not break one child after another.
 func (m *manager) newTrial(app string) *trial {
 	r, ok := m.apps.Get(app)
 	switch last := r.Value.Trial; {
@@ -90,7 +90,8 @@ func (m *manager) judgeTrials(ctx context.Context, w records.Writer) (again time
 		}
 		a.Trial = &next
 		if err := w.Commit(ctx, m.apps.Put(r.Key, r.Revision, a)); err != nil && ctx.Err() == nil {
-			m.h.Logger.Info("cannot store the progress of an update of child clusters; retrying", "app", r.Key, "error", err)
+			m.h.Logger.Info("cannot store the progress of an update of child clusters; retrying",
+				"app", r.Key, "error", err)
 			again = writeTimeout
 		}
 	}
@@ -123,7 +124,8 @@ func (m *manager) stoppedUpdates() (out []workload.Alert) {
 				Cluster:  m.name(a.Trial.Canary),
 				Severity: workload.SeverityWarning,
 				Message:  "app " + a.App.Name + ": " + why,
-				Hint:     "run `piccolo cluster app ls` for the cause, and deploy again; the label canary=true selects the child that is updated first",
+				Hint: "run `piccolo cluster app ls` for the cause, and deploy again; " +
+					"the label canary=true selects the child that is updated first",
 			})
 		}
 	}

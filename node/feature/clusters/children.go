@@ -74,7 +74,9 @@ func (c *heardConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (m *manager) registerCluster(ctx context.Context, _ auth.Principal, r workload.ClusterRegistration) (a workload.ClusterAdmission, err error) {
+func (m *manager) registerCluster(
+	ctx context.Context, _ auth.Principal, r workload.ClusterRegistration,
+) (a workload.ClusterAdmission, err error) {
 	err = loop.Retry(func() (err error) {
 		a, err = m.tryRegister(ctx, r)
 		return err
@@ -93,7 +95,8 @@ func (m *manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 	if err != nil {
 		return none, err
 	}
-	if _, err := hex.DecodeString(r.Credential); err != nil || len(r.Credential) != len(auth.HashSecret("")) || r.ID == "" {
+	_, hexErr := hex.DecodeString(r.Credential)
+	if hexErr != nil || len(r.Credential) != len(auth.HashSecret("")) || r.ID == "" {
 		return none, fmt.Errorf("join cluster: %w: malformed ID or credential", topology.ErrInvalid)
 	}
 	r.Name = cmp.Or(r.Name, m.name(r.ID))
@@ -104,7 +107,8 @@ func (m *manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 		return none, fmt.Errorf("%w: cluster %s cannot be its own parent", topology.ErrInvalid, own.Name)
 	}
 	if p, ok := m.parent.Get(parentKey); ok {
-		return none, fmt.Errorf("%w: cluster %s is itself a child of %s: join that cluster instead", topology.ErrTransition, own.Name, p.Value.Name)
+		return none, fmt.Errorf("%w: cluster %s is itself a child of %s: join that cluster instead",
+			topology.ErrTransition, own.Name, p.Value.Name)
 	}
 	if err := checkLabels(r.Labels); err != nil {
 		return none, err
@@ -115,7 +119,9 @@ func (m *manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 	seen := m.children.Seen()
 	for _, c := range m.children.All() {
 		if c.Value.Name == r.Name && c.Key != r.ID {
-			return none, fmt.Errorf("%w: %s has a child cluster named %s: choose another name with --name, or run `piccolo cluster rm %s` on the parent", store.ErrExists, own.Name, r.Name, r.Name)
+			return none, fmt.Errorf("%w: %s has a child cluster named %s: "+
+				"choose another name with --name, or run `piccolo cluster rm %s` on the parent",
+				store.ErrExists, own.Name, r.Name, r.Name)
 		}
 	}
 	before, _ := m.children.Get(r.ID)
@@ -155,7 +161,8 @@ func (m *manager) checkToken(ctx context.Context, text string) (store.Op, error)
 	}
 	r, spend, err := m.h.JoinToken(ctx, token.ID)
 	if errors.Is(err, store.ErrNotFound) {
-		return none, fmt.Errorf("%w: unknown token %s: tokens are single-use; run `piccolo cluster token` to create a new one", auth.ErrDenied, token.ID)
+		return none, fmt.Errorf("%w: unknown token %s: tokens are single-use; "+
+			"run `piccolo cluster token` to create a new one", auth.ErrDenied, token.ID)
 	} else if err != nil {
 		return none, err
 	}
@@ -268,12 +275,15 @@ func checkLabels(labels map[string]string) error {
 		return fmt.Errorf("label cluster: %w: %w", topology.ErrInvalid, err)
 	}
 	if _, ok := labels["name"]; ok {
-		return fmt.Errorf("label cluster: %w: the label \"name\" is reserved for the cluster's name", topology.ErrInvalid)
+		return fmt.Errorf("label cluster: %w: the label \"name\" is reserved for the cluster's name",
+			topology.ErrInvalid)
 	}
 	return nil
 }
 
-func (m *manager) patchCluster(ctx context.Context, p auth.Principal, r api.ClusterChange) (workload.ChildCluster, error) {
+func (m *manager) patchCluster(
+	ctx context.Context, p auth.Principal, r api.ClusterChange,
+) (workload.ChildCluster, error) {
 	if err := m.label(ctx, r.Cluster, r.Patch.Labels); err != nil {
 		return workload.ChildCluster{}, err
 	}

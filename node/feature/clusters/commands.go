@@ -19,13 +19,17 @@ func Commands() []op.Command {
 	return []op.Command{{
 		Path: "cluster label", Args: "NAME KEY=VALUE…", Synopsis: "NAME KEY=VALUE… KEY-…",
 		Usage: "set or remove labels of a child cluster",
-		Help: "KEY=VALUE sets a label and KEY- removes it. Apps that now match the cluster are deployed to it, and apps that no " +
-			"longer match are removed.",
+		Help: "KEY=VALUE sets a label and KEY- removes it. " +
+			"Apps that now match the cluster are deployed to it, and apps that no longer match are removed.",
 		Examples: []string{"piccolo cluster label farm site=barn", "piccolo cluster label farm site-"},
 		Action:   op.Custom(runLabel),
 	}, {
 		Path: "cluster app", Usage: "manage apps deployed to child clusters with `piccolo deploy --clusters`",
-		Examples: []string{"piccolo deploy --clusters site=farm shop.yaml", "piccolo cluster app ls", "piccolo cluster app rm shop"},
+		Examples: []string{
+			"piccolo deploy --clusters site=farm shop.yaml",
+			"piccolo cluster app ls",
+			"piccolo cluster app rm shop",
+		},
 	}, {
 		Path: "cluster app ls", Usage: "list the apps and their status in each child cluster",
 		Action: op.Custom(runApps),
@@ -34,18 +38,28 @@ func Commands() []op.Command {
 		Help:     "Volumes are kept, as with `piccolo app rm`.",
 		Examples: []string{"piccolo cluster app rm shop"},
 		Action: op.Done(api.RemoveClusterApp, "removed", func(app string) string {
-			return "App " + app + " is being removed from the child clusters. Disconnected clusters remove it when they reconnect."
+			return "App " + app + " is being removed from the child clusters. " +
+				"Disconnected clusters remove it when they reconnect."
 		}),
 	}, {
 		Path: "cluster policy", Usage: "manage the alert rules and settings of child clusters",
-		Examples: []string{"piccolo cluster policy apply policy.yaml --clusters site=farm", "piccolo cluster policy show"},
+		Examples: []string{
+			"piccolo cluster policy apply policy.yaml --clusters site=farm",
+			"piccolo cluster policy show",
+		},
 	}, {
 		Path: "cluster policy apply", Args: "FILE", Usage: "replace the policy for child clusters from a file",
-		Help: "FILE is a YAML file, or - for standard input. It has alert rules, and the settings log_level, heartbeat_interval, " +
-			"rebalance and reboot:\n\n  rules:\n    - {name: hot, when: \"any(nodes, .temperature > 75)\"}\n  config:\n" +
+		Help: "FILE is a YAML file, or - for standard input. " +
+			"It has alert rules, and the settings log_level, heartbeat_interval, rebalance and reboot:\n\n" +
+			"  rules:\n" +
+			"    - {name: hot, when: \"any(nodes, .temperature > 75)\"}\n" +
+			"  config:\n" +
 			"    reboot: {at: \"0 4 * * sun\", timezone: Europe/Berlin}",
-		Examples: []string{"piccolo cluster policy apply policy.yaml --clusters site=farm", "piccolo cluster policy apply policy.yaml --clusters all"},
-		Action:   op.Custom(runApplyPolicy),
+		Examples: []string{
+			"piccolo cluster policy apply policy.yaml --clusters site=farm",
+			"piccolo cluster policy apply policy.yaml --clusters all",
+		},
+		Action: op.Custom(runApplyPolicy),
 	}, {
 		Path: "cluster policy show", Usage: "show which child clusters have applied the policy",
 		Help:   "With -o yaml, the output includes the rules and settings.",
@@ -66,8 +80,10 @@ func Commands() []op.Command {
 		}),
 	}, {
 		Path: "cluster detach", Usage: "detach this cluster from its parent",
-		Help:   "All apps keep running.",
-		Action: op.Done(api.LeaveParent, "detached", func(op.None) string { return "This cluster is detached from its parent." }),
+		Help: "All apps keep running.",
+		Action: op.Done(api.LeaveParent, "detached", func(op.None) string {
+			return "This cluster is detached from its parent."
+		}),
 	}}
 }
 
@@ -77,7 +93,8 @@ type labelArgs struct {
 }
 
 func runLabel(ctx context.Context, c op.Doer, a labelArgs) (op.Output, error) {
-	child, err := api.PatchCluster.Call(ctx, c, api.ClusterChange{Cluster: a.Name, Patch: api.ClusterPatch{Labels: a.Labels}})
+	change := api.ClusterChange{Cluster: a.Name, Patch: api.ClusterPatch{Labels: a.Labels}}
+	child, err := api.PatchCluster.Call(ctx, c, change)
 	labels := cmp.Or(op.TerminalOf(ctx).Text(child.Labels), "-")
 	return op.Output{Value: child, Text: "Cluster " + child.Name + " has the labels " + labels}, err
 }
@@ -112,11 +129,16 @@ func runApplyPolicy(ctx context.Context, c op.Doer, a policyArgs) (out op.Output
 		return err
 	})
 	for _, was := range before.Clusters {
-		if err == nil && !slices.ContainsFunc(now.Clusters, func(s PolicyState) bool { return s.Cluster == was.Cluster }) {
-			op.TerminalOf(ctx).Note("Warning: cluster " + was.Cluster + " no longer matches and will remove the policy's rules; its settings are kept")
+		sameCluster := func(s PolicyState) bool { return s.Cluster == was.Cluster }
+		if err == nil && !slices.ContainsFunc(now.Clusters, sameCluster) {
+			op.TerminalOf(ctx).Note("Warning: cluster " + was.Cluster +
+				" no longer matches and will remove the policy's rules; its settings are kept")
 		}
 	}
-	return op.Output{Value: now, Text: "Policy stored. Run `piccolo cluster policy show` to see which clusters have applied it."}, err
+	return op.Output{
+		Value: now,
+		Text:  "Policy stored. Run `piccolo cluster policy show` to see which clusters have applied it.",
+	}, err
 }
 
 func runShowPolicy(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
@@ -181,7 +203,8 @@ func AppTable(list ...workload.ClusterAppStatus) op.Output {
 	out := op.Output{Columns: []string{"APP", "SELECTOR", "CLUSTER", "REVISION", "STATE", "REASON"}}
 	for _, s := range list {
 		if len(s.Clusters) == 0 {
-			out.Rows = append(out.Rows, []any{s.Name, workload.SelectorText(s.Selector), "", "", "", "no cluster matches"})
+			row := []any{s.Name, workload.SelectorText(s.Selector), "", "", "", "no cluster matches"}
+			out.Rows = append(out.Rows, row)
 		}
 		for _, c := range s.Clusters {
 			revision := ""
@@ -192,7 +215,8 @@ func AppTable(list ...workload.ClusterAppStatus) op.Output {
 				revision = "older"
 			}
 			state := workload.AppSummary{State: c.State, Down: c.Down, Failing: c.Failing}.Word()
-			out.Rows = append(out.Rows, []any{s.Name, workload.SelectorText(s.Selector), c.Cluster, revision, state, c.Reason})
+			row := []any{s.Name, workload.SelectorText(s.Selector), c.Cluster, revision, state, c.Reason}
+			out.Rows = append(out.Rows, row)
 		}
 	}
 	return out
@@ -202,7 +226,15 @@ func AppTable(list ...workload.ClusterAppStatus) op.Output {
 func Table(children []workload.ChildCluster) op.Output {
 	out := op.Output{Columns: []string{"NAME", "STATE", "NODES", "APPS", "ALERTS", "VERSION", "LABELS"}}
 	for _, child := range children {
-		out.Rows = append(out.Rows, []any{child.Name, stateCell(child), readyOf(child.Summary), len(child.Summary.Apps), child.Summary.AlertCount, child.Summary.Version, child.Labels})
+		out.Rows = append(out.Rows, []any{
+			child.Name,
+			stateCell(child),
+			readyOf(child.Summary),
+			len(child.Summary.Apps),
+			child.Summary.AlertCount,
+			child.Summary.Version,
+			child.Labels,
+		})
 	}
 	return out
 }

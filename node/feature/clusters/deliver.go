@@ -24,8 +24,8 @@ const (
 	// maxReason is the maximum length in bytes of a child's rejection, and maxAnswer that of any other response.
 	maxReason = 2 << 10
 	maxAnswer = 4 << 20
-	// What a child rejected is sent again after firstResend. The delay doubles up to lastResend, because an app may be large
-	// and the link slow.
+	// What a child rejected is sent again after firstResend. The delay doubles up to lastResend, because an app may be
+	// large and the link slow.
 	firstResend = time.Minute
 	lastResend  = time.Hour
 	// giveTimeout is how long a child may take to accept a delivery, which can involve registry requests.
@@ -54,8 +54,8 @@ type attempt struct {
 	state string
 	// progress describes the transfer of an image.
 	progress string
-	// refusal is the reason why the child rejected the delivery. next is the time of the next retry, and pause the current
-	// backoff.
+	// refusal is the reason why the child rejected the delivery. next is the time of the next retry, and pause the
+	// current backoff.
 	refusal string
 	next    time.Time
 	pause   time.Duration
@@ -110,7 +110,8 @@ func (m *manager) deliver(ctx context.Context, id string, s *session) {
 				last.pause = min(2*last.pause, lastResend)
 				last.next = time.Now().Add(last.pause)
 				next = loop.Earlier(next, last.pause)
-				m.h.Logger.Info("child cluster rejected an app or policy", "cluster", m.name(id), "name", d.name, "error", err)
+				m.h.Logger.Info("child cluster rejected an app or policy",
+					"cluster", m.name(id), "name", d.name, "error", err)
 			}
 			m.setAttempt(id, d.name, last)
 			m.h.Changed() // a canary's rejection is an alert

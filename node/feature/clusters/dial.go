@@ -13,7 +13,8 @@ import (
 )
 
 // errRefused means that the parent has removed this cluster or never registered it.
-var errRefused = errors.New("this cluster is no longer registered with its parent: run `piccolo cluster detach`, then join again")
+var errRefused = errors.New("this cluster is no longer registered with its parent: " +
+	"run `piccolo cluster detach`, then join again")
 
 // parentClock returns a separate clock for validating another cluster's certificates, so that they cannot affect this
 // cluster's time.
@@ -21,7 +22,9 @@ func parentClock() (*pki.Clock, error) { return pki.NewClock(pki.ClockOptions{})
 
 // register registers this cluster as a child with the given master (host:port). It also returns the parent's CA, which
 // the token pins.
-func register(ctx context.Context, master string, token auth.Token, r workload.ClusterRegistration) (workload.ClusterAdmission, []byte, error) {
+func register(
+	ctx context.Context, master string, token auth.Token, r workload.ClusterRegistration,
+) (workload.ClusterAdmission, []byte, error) {
 	none := workload.ClusterAdmission{}
 	clock, err := parentClock()
 	if err != nil {
@@ -58,7 +61,9 @@ func dial(master string, ca []byte, credential auth.Secret) (*client.HTTP, error
 }
 
 // openSession opens the connection over which the parent sends requests, and returns the parent's current masters.
-func openSession(ctx context.Context, master string, ca []byte, id string, credential auth.Secret) (net.Conn, []string, error) {
+func openSession(
+	ctx context.Context, master string, ca []byte, id string, credential auth.Secret,
+) (net.Conn, []string, error) {
 	c, err := dial(master, ca, credential)
 	if err != nil {
 		return nil, nil, err

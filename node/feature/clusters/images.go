@@ -19,8 +19,8 @@ import (
 
 var errSuperseded = errors.New("the app has changed")
 
-// pinImages adds the digest to each image that was pushed to this cluster, so that a child that reconnects later gets the
-// same content as the others.
+// pinImages adds the digest to each image that was pushed to this cluster, so that a child that reconnects later gets
+// the same content as the others.
 func (m *manager) pinImages(app workload.App) (workload.App, error) {
 	return mapImages(app, func(image string) (string, error) {
 		ref, err := workload.ParseImageRef(image)
@@ -29,7 +29,8 @@ func (m *manager) pinImages(app workload.App) (workload.App, error) {
 			return image, nil
 		}
 		if i.ByOperator && app.HostAccess() != "" {
-			return image, api.Invalidf("deploy %s: the app has host access, and %s pushed its image %s", app.Name, topology.Shorten(i.By), i.Ref).
+			return image, api.Invalidf("deploy %s: the app has host access, and %s pushed its image %s",
+				app.Name, topology.Shorten(i.By), i.Ref).
 				WithHint("push your own image, or specify %s@%s if you trust this one", i.Ref, i.Digest)
 		}
 		return i.Ref + "@" + i.Digest, nil
@@ -62,15 +63,18 @@ func (m *manager) imageUsers(digest string) (out []string) {
 	return out
 }
 
-// childName returns the name in a child of an image that is pinned by digest, such as parent.internal/shop:2-0123456789ab.
-// It depends on the content, so sending an image moves none of the child's tags.
+// childName returns the name in a child of an image that is pinned by digest, such as
+// parent.internal/shop:2-0123456789ab. It depends on the content, so sending an image moves none of the child's tags.
 func childName(pinned string) string {
 	_, name, _ := strings.Cut(workload.LocalImage(pinned), "/")
 	return "parent.internal/" + name
 }
 
-// sendImages copies an app's pushed images to a child through its push routes, and returns the app with their names there.
-func (m *manager) sendImages(ctx context.Context, id string, child childAPI, a workload.ClusterApp) (workload.App, error) {
+// sendImages copies an app's pushed images to a child through its push routes, and returns the app
+// with their names there.
+func (m *manager) sendImages(
+	ctx context.Context, id string, child childAPI, a workload.ClusterApp,
+) (workload.App, error) {
 	app := a.App
 	all := m.h.Images().Images()
 	return mapImages(app, func(image string) (string, error) {
@@ -96,15 +100,19 @@ func (m *manager) sendImages(ctx context.Context, id string, child childAPI, a w
 		if err != nil {
 			return image, fmt.Errorf("send image %s: %w", all[at].Ref, err)
 		}
-		if all[at].ByOperator && app.HostAccess() != "" { // pinImages has made sure that the administrator trusts this digest
+		// pinImages has made sure that the administrator trusts this digest.
+		if all[at].ByOperator && app.HostAccess() != "" {
 			name += "@" + all[at].Digest
 		}
 		return name, nil
 	})
 }
 
-// sendImage sends the parts of an image that the child lacks, and names the image. An error from progress ends the transfer.
-func (m *manager) sendImage(ctx context.Context, child childAPI, i workload.Image, name string, progress func(percent int64) error) error {
+// sendImage sends the parts of an image that the child lacks, and names the image. An error from
+// progress ends the transfer.
+func (m *manager) sendImage(
+	ctx context.Context, child childAPI, i workload.Image, name string, progress func(percent int64) error,
+) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stalled := time.AfterFunc(giveTimeout, cancel) // a slow link may need hours
@@ -116,7 +124,8 @@ func (m *manager) sendImage(ctx context.Context, child childAPI, i workload.Imag
 	archs := i.Architectures()
 	canRunImage := func(n topology.Node) bool { return slices.Contains(archs, n.Platform.Arch) }
 	if len(archs) > 0 && !slices.ContainsFunc(nodes, canRunImage) {
-		return fmt.Errorf("it is built for %s, which no node of the cluster runs: push an image for their architecture", strings.Join(i.Platforms, ", "))
+		return fmt.Errorf("it is built for %s, which no node of the cluster runs: push an image for their architecture",
+			strings.Join(i.Platforms, ", "))
 	}
 	done := int64(0)
 	for _, b := range i.Blobs {
@@ -133,7 +142,8 @@ func (m *manager) sendImage(ctx context.Context, child childAPI, i workload.Imag
 	return nameImage(ctx, child, i, name)
 }
 
-// nameImage names an image in a child. That of an operator is named with an operator's rights, so that it keeps its mark.
+// nameImage names an image in a child. That of an operator is named with an operator's rights, so that it
+// keeps its mark.
 func nameImage(ctx context.Context, child childAPI, i workload.Image, name string) error {
 	pusher := child
 	if i.ByOperator {
@@ -151,7 +161,9 @@ func nameImage(ctx context.Context, child childAPI, i workload.Image, name strin
 }
 
 // sendBlob starts or resumes the upload of a blob.
-func (m *manager) sendBlob(ctx context.Context, child childAPI, b workload.Blob, progress func(offset int64) error) error {
+func (m *manager) sendBlob(
+	ctx context.Context, child childAPI, b workload.Blob, progress func(offset int64) error,
+) error {
 	has, err := api.GetBlobUpload.Call(ctx, child, b.Digest)
 	if err != nil || has.Complete {
 		return err

@@ -87,22 +87,27 @@ func notTheParent(p auth.Principal) error {
 	return nil
 }
 
-func (m *manager) joinParent(ctx context.Context, by auth.Principal, r workload.ParentRequest) (none workload.ParentCluster, _ error) {
+func (m *manager) joinParent(
+	ctx context.Context, by auth.Principal, r workload.ParentRequest,
+) (none workload.ParentCluster, _ error) {
 	if err := notTheParent(by); err != nil {
 		return none, err
 	}
 	if _, _, err := net.SplitHostPort(r.Master); err != nil {
-		return none, api.Invalidf("join cluster: invalid master address %q: must be HOST:PORT", topology.Shorten(r.Master))
+		return none, api.Invalidf("join cluster: invalid master address %q: must be HOST:PORT",
+			topology.Shorten(r.Master))
 	}
 	own, ok := m.own()
 	if !ok {
 		return none, errors.New("cannot read the cluster record")
 	}
 	if p, ok := m.parent.Get(parentKey); ok {
-		return none, fmt.Errorf("%w: cluster %s is already a child of %s: run `piccolo cluster detach` first", topology.ErrTransition, own.Name, p.Value.Name)
+		return none, fmt.Errorf("%w: cluster %s is already a child of %s: run `piccolo cluster detach` first",
+			topology.ErrTransition, own.Name, p.Value.Name)
 	}
 	if _, children := m.names(); len(children) > 0 {
-		return none, fmt.Errorf("%w: cluster %s is the parent of %s: a cluster cannot be both a parent and a child", topology.ErrTransition, own.Name, strings.Join(children, ", "))
+		return none, fmt.Errorf("%w: cluster %s is the parent of %s: a cluster cannot be both a parent and a child",
+			topology.ErrTransition, own.Name, strings.Join(children, ", "))
 	}
 	if err := topology.Understood(m.h.Masters(), 1, "a parent cluster"); err != nil {
 		return none, err
@@ -138,7 +143,8 @@ func (m *manager) joinParent(ctx context.Context, by auth.Principal, r workload.
 		JoinedAt: m.h.Now(),
 	}
 	if err := records.Commit(ctx, m.parent.Put(parentKey, 0, p)); err != nil {
-		return none, fmt.Errorf("%s accepted this cluster, but the result could not be stored: run `piccolo cluster join` again with a new token: %w", a.Name, err)
+		return none, fmt.Errorf("%s accepted this cluster, but the result could not be stored: "+
+			"run `piccolo cluster join` again with a new token: %w", a.Name, err)
 	}
 	m.h.Event(workload.Event{Kind: "ParentJoined", Message: "joined parent cluster " + a.Name})
 	return *cmp.Or(m.parentState(), &none), nil // nil if the cluster has already left again
@@ -146,7 +152,8 @@ func (m *manager) joinParent(ctx context.Context, by auth.Principal, r workload.
 
 // withFirst returns masters with master, the address that the user specified, at the front.
 func withFirst(master string, masters []string) []string {
-	return append([]string{master}, slices.DeleteFunc(slices.Clone(masters), func(m string) bool { return m == master })...)
+	others := slices.DeleteFunc(slices.Clone(masters), func(m string) bool { return m == master })
+	return append([]string{master}, others...)
 }
 
 func (m *manager) leaveParent(ctx context.Context, p auth.Principal, _ op.None) error {
@@ -311,7 +318,8 @@ func (m *manager) streamSummary(w http.ResponseWriter, r *http.Request) {
 		if slices.ContainsFunc(m.status().Alerts, func(a workload.AlertSummary) bool { return a.Silenced }) {
 			again = time.Minute // no event signals the end of a silence
 		}
-		if !wake.Sleep(r.Context(), summaryRate) || !loop.Wait(r.Context(), m.news, again) { // coalesce bursts of changes
+		// Coalesce bursts of changes.
+		if !wake.Sleep(r.Context(), summaryRate) || !loop.Wait(r.Context(), m.news, again) {
 			return
 		}
 	}

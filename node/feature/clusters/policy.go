@@ -183,7 +183,8 @@ func (m *manager) applyPolicy(ctx context.Context, p policyRecord) error {
 	t := m.h.Topology()
 	if next := p.Policy.Config.over(t.Config); next != t.Config {
 		t.Config = next
-		t.MasterNodes, t.SubNodes = nil, nil
+		t.MasterNodes = nil
+		t.SubNodes = nil
 		if _, err := api.PutTopology.Run(ctx, m.h.Router, by, api.TopologyChange{Topology: t}); err != nil {
 			return err
 		}
@@ -225,7 +226,8 @@ func (m *manager) checkSelector(selector map[string]string) error {
 	}
 	isSelected := func(c child) bool { return PolicyRequest{Selector: selector}.selects(c.Name, c.Labels) }
 	if !slices.ContainsFunc(m.children.Values(), isSelected) {
-		return api.Invalidf("no child cluster matches %s: run `piccolo cluster ls` to list their labels", workload.SelectorText(selector))
+		return api.Invalidf("no child cluster matches %s: run `piccolo cluster ls` to list their labels",
+			workload.SelectorText(selector))
 	}
 	return nil
 }
