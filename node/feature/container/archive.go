@@ -109,7 +109,8 @@ func (t tree) unpack(r io.Reader, path, name string) error {
 	}
 	top := h.Name
 	if !filepath.IsLocal(top) || h.Typeflag != tar.TypeReg && h.Typeflag != tar.TypeDir {
-		return api.Invalidf("cannot write %s: the archive must begin with a file or directory that has a relative name", path)
+		return api.Invalidf("cannot write %s: the archive must begin with a file or directory that has a relative name",
+			path)
 	}
 	parent, base, err := t.locate(path)
 	if err != nil {
@@ -118,7 +119,8 @@ func (t tree) unpack(r io.Reader, path, name string) error {
 	defer parent.Close()
 	if info, err := parent.Lstat(base); err == nil && info.IsDir() || strings.HasSuffix(path, "/") {
 		name = cmp.Or(name, nameOf(top))
-		path, base = filepath.Join(path, name), filepath.Join(base, name)
+		path = filepath.Join(path, name)
+		base = filepath.Join(base, name)
 	}
 	if err := t.put(parent, base, h, archive); err != nil || h.Typeflag != tar.TypeDir {
 		return explain("write", path, err)
@@ -171,7 +173,8 @@ func (t tree) put(dir *os.Root, name string, h *tar.Header, content io.Reader) (
 	case replaces:
 		// A rename from outside the container would detach a mounted file. A hard link to such a file fails.
 		if errors.Is(dir.Link(name, temporary), syscall.EXDEV) {
-			return errors.New("the file is mounted into the container: change it at its source, or stop the service first")
+			return errors.New("the file is mounted into the container: " +
+				"change it at its source, or stop the service first")
 		}
 		_ = dir.Remove(temporary) // the file system may not support links
 		stat := old.Sys().(*syscall.Stat_t)
@@ -193,7 +196,7 @@ func (t tree) put(dir *os.Root, name string, h *tar.Header, content io.Reader) (
 		if replaces {
 			_ = f.Chmod(mode)
 		}
-		err = cmp.Or(pour(f, content), f.Sync(), f.Close())
+		err = cmp.Or(copyStream(f, content), f.Sync(), f.Close())
 	default:
 		err = errors.New("only files, directories and symlinks can be copied")
 	}

@@ -21,9 +21,10 @@ import (
 func Commands() []op.Command {
 	return []op.Command{{
 		Path: "cp", Args: "SOURCE DESTINATION", Project: true, Usage: "copy a file or directory to or from a container",
-		Help: "One argument is a local path, and the other is SERVICE:PATH or APP/SERVICE[/SLOT]:PATH. If DESTINATION is an existing directory, " +
-			"the copy is created in it. A file is replaced only by a complete copy. The local path - is a tar archive on " +
-			"standard input or output. Requires the right to exec.",
+		Help: "One argument is a local path, and the other is SERVICE:PATH or APP/SERVICE[/SLOT]:PATH. " +
+			"If DESTINATION is an existing directory, the copy is created in it. " +
+			"A file is replaced only by a complete copy. " +
+			"The local path - is a tar archive on standard input or output. Requires the right to exec.",
 		Examples: []string{"piccolo cp dump.sql shop/db:/tmp", "piccolo cp shop/web/2:/var/log/nginx ./logs"},
 		Action:   op.Custom(copyFiles),
 	}, {
@@ -32,8 +33,9 @@ func Commands() []op.Command {
 		Synopsis: "[APP/]SERVICE PORTS",
 		Project:  true,
 		Usage:    "forward a local TCP port to a container",
-		Help: "PORTS is LOCAL:PORT, or one number for both. Listens on 127.0.0.1 until Ctrl-C; LOCAL 0 selects a free port. The " +
-			"container need not publish the port. APP/SERVICE/SLOT selects an instance. Requires the right to exec.",
+		Help: "PORTS is LOCAL:PORT, or one number for both. Listens on 127.0.0.1 until Ctrl-C; " +
+			"LOCAL 0 selects a free port. The container need not publish the port. " +
+			"APP/SERVICE/SLOT selects an instance. Requires the right to exec.",
 		Examples: []string{"piccolo port-forward shop/db 5432", "piccolo port-forward shop/web/2 8080:80"},
 		Action:   op.Custom(forward),
 	}}
@@ -68,7 +70,9 @@ func withApp(ctx context.Context, text string) (string, error) {
 
 // qualified applies withApp to the argument that has a colon. If both have one, a bare name is a local file.
 func (a arguments) qualified(ctx context.Context) (_ arguments, err error) {
-	switch first, second := strings.Contains(a.First, ":"), strings.Contains(a.Second, ":"); {
+	first := strings.Contains(a.First, ":")
+	second := strings.Contains(a.Second, ":")
+	switch {
 	case first && !second:
 		a.First, err = withApp(ctx, a.First)
 	case second && !first:
@@ -130,7 +134,7 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 			if err := local.unpack(r, to, nameOf(from)); err != nil {
 				return err
 			}
-			return pour(io.Discard, r)
+			return copyStream(io.Discard, r)
 		}
 	} else if _, err := os.Stat(from); err != nil {
 		return op.Output{}, explain("read", arg.First, err)
@@ -168,7 +172,8 @@ func forward(ctx context.Context, c op.Doer, arg arguments) (op.Output, error) {
 	_, localErr := strconv.ParseUint(local, 10, 16)
 	port, err := strconv.ParseUint(remote, 10, 16)
 	if localErr != nil || err != nil {
-		return op.Output{}, api.Invalidf("invalid ports %.100q: must be PORT or LOCAL:PORT, such as 8080:80", arg.Second)
+		return op.Output{}, api.Invalidf("invalid ports %.100q: must be PORT or LOCAL:PORT, such as 8080:80",
+			arg.Second)
 	}
 	listener, err := net.Listen("tcp", "127.0.0.1:"+local)
 	if err != nil {
@@ -181,7 +186,8 @@ func forward(ctx context.Context, c op.Doer, arg arguments) (op.Output, error) {
 		return op.Output{}, err
 	}
 	note := op.TerminalOf(ctx).Note
-	note("Forwarding " + listener.Addr().String() + " to port " + remote + " of " + target.String() + ". Press Ctrl-C to stop.")
+	note("Forwarding " + listener.Addr().String() + " to port " + remote + " of " + target.String() +
+		". Press Ctrl-C to stop.")
 	var open sync.WaitGroup
 	defer open.Wait()
 	defer context.AfterFunc(ctx, func() { _ = listener.Close() })()

@@ -122,7 +122,10 @@ type job struct {
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
 	// run passes j to the target's node, and calls use with the stream. A nil use only checks the target.
-	run := func(ctx context.Context, p auth.Principal, t Target, operation, resource string, j job, use func(feature.Stream) error) error {
+	run := func(
+		ctx context.Context, p auth.Principal, t Target, operation, resource string, j job,
+		use func(feature.Stream) error,
+	) error {
 		enter := h.Cluster.EnterMounts
 		if j.Port != 0 || use == nil {
 			enter = h.Cluster.Enter
@@ -142,13 +145,15 @@ func Serve(h *feature.Host) {
 	}
 	op.HandleAction(h.Router, Read, func(ctx context.Context, p auth.Principal, r ReadRequest) error {
 		operation, resource := Read.Audit(r)
-		return run(ctx, p, r.Target, operation, resource, job{Read: r.Path}, func(s feature.Stream) error { return pour(r.Archive, s) })
+		return run(ctx, p, r.Target, operation, resource, job{Read: r.Path}, func(s feature.Stream) error {
+			return copyStream(r.Archive, s)
+		})
 	})
 	op.HandleAction(h.Router, Write, func(ctx context.Context, p auth.Principal, r WriteRequest) error {
 		operation, resource := Write.Audit(r)
 		return run(ctx, p, r.Target, operation, resource, job{Write: r.Path}, func(s feature.Stream) error {
 			err := send(s, r.Archive)
-			return cmp.Or(pour(io.Discard, s), err)
+			return cmp.Or(copyStream(io.Discard, s), err)
 		})
 	})
 	op.HandleAction(h.Router, Connect, func(ctx context.Context, p auth.Principal, r ConnectRequest) error {
@@ -170,16 +175,16 @@ type duplex interface {
 	CloseWrite() error
 }
 
-func pour(to io.Writer, from io.Reader) error {
+func copyStream(to io.Writer, from io.Reader) error {
 	_, err := io.Copy(to, from)
 	return err
 }
 
 // send copies in to c and ends that direction.
-func send(c duplex, in io.Reader) error { return cmp.Or(pour(c, in), c.CloseWrite()) }
+func send(c duplex, in io.Reader) error { return cmp.Or(copyStream(c, in), c.CloseWrite()) }
 
 // relay copies both directions until c has nothing more to read. It does not wait for a pending read of in.
 func relay(c duplex, in io.Reader, out io.Writer) error {
 	go func() { _ = send(c, in) }() // a broken connection also fails the other direction
-	return pour(out, c)
+	return copyStream(out, c)
 }

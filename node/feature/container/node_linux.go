@@ -27,8 +27,8 @@ import (
 const (
 	// maxCommands limits the privileged commands that run at once. A forwarded connection needs one only to connect.
 	maxCommands = 4
-	// patience limits the wait for a free command, and for a connection.
-	patience = 15 * time.Second
+	// waitTimeout limits the wait for a free command, and for a connection.
+	waitTimeout = 15 * time.Second
 )
 
 // ServeNode adds the part of the feature that works in the containers.
@@ -51,10 +51,11 @@ func ServeNode(n *feature.Node) {
 		}
 		select {
 		case running <- struct{}{}:
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			return api.Unavailablef("too many copies are running on this node: the limit is %d", maxCommands)
 		}
-		j.Container, j.PID = c.ID, c.PID
+		j.Container = c.ID
+		j.PID = c.PID
 		var port net.Conn
 		err = privileged(ctx, n.Program, j, func(command *net.UnixConn) (err error) {
 			if j.Port == 0 {
@@ -95,7 +96,8 @@ func privileged(ctx context.Context, program string, j job, use func(*net.UnixCo
 	}
 	arg, _ := json.Marshal(j) // cannot fail
 	command := []string{program, Command, string(arg)}
-	err := unit.Attach(ctx, "piccolo-access", "Piccolo's access to a container", command, theirs[0], theirs[1], theirs[1])
+	err := unit.Attach(ctx, "piccolo-access", "Piccolo's access to a container", command,
+		theirs[0], theirs[1], theirs[1])
 	if err = cmp.Or(err, theirs[0].Close(), theirs[1].Close()); err != nil {
 		return fmt.Errorf("start piccolo %s: %w", Command, err)
 	}
@@ -131,8 +133,8 @@ func receive(c *net.UnixConn) (net.Conn, error) {
 	return nil, cmp.Or(err, errors.New("received no connection"))
 }
 
-// Main runs the job in arg, which is JSON, and writes an api.Problem or null to status. Standard input must be a socket,
-// which carries the archive or receives the connection. The process must exit when Main returns.
+// Main runs the job in arg, which is JSON, and writes an api.Problem or null to status. Standard input must be a
+// socket, which carries the archive or receives the connection. The process must exit when Main returns.
 func Main(ctx context.Context, arg string, status io.Writer) error {
 	var j job
 	if err := json.Unmarshal([]byte(arg), &j); err != nil {
@@ -182,7 +184,7 @@ func (j job) copy(files tree) error {
 	if err := files.unpack(os.Stdin, j.Write, ""); err != nil {
 		return err
 	}
-	return pour(io.Discard, os.Stdin)
+	return copyStream(io.Discard, os.Stdin)
 }
 
 // connect tries a port on the addresses of a network namespace, loopback first, and sends the connection to the daemon.
@@ -191,7 +193,7 @@ func connect(ctx context.Context, namespace *os.File, port int) error {
 	if err := unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET); err != nil {
 		return api.Unavailablef("cannot enter the container's network: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	addresses, first := net.InterfaceAddrs()
 	for _, a := range addresses {

@@ -18,11 +18,14 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// findMount sets Source and Target for a copy if the container is not running, or is about to stop. It follows the plan,
-// because such a container may still name an earlier location of its data.
-func (j *job) findMount(ctx context.Context, engine *podman.Engine, plan []workload.Instance, c podman.Container) error {
+// findMount sets Source and Target for a copy if the container is not running, or is about to stop. It follows the
+// plan, because such a container may still name an earlier location of its data.
+func (j *job) findMount(
+	ctx context.Context, engine *podman.Engine, plan []workload.Instance, c podman.Container,
+) error {
 	at := slices.IndexFunc(plan, func(i workload.Instance) bool { return i.ID == c.Labels[workload.LabelInstance] })
-	j.Source, j.Target = "", ""
+	j.Source = ""
+	j.Target = ""
 	plannedToStop := at >= 0 && plan[at].Stopped
 	running := c.PID != 0 && !plannedToStop
 	if j.Port != 0 || running {
@@ -69,7 +72,8 @@ func (j *job) findMount(ctx context.Context, engine *podman.Engine, plan []workl
 	} else {
 		j.Write = clean
 	}
-	j.Source, j.Target = dir, m.Target
+	j.Source = dir
+	j.Target = m.Target
 	return explain("open", m.Target, err)
 }
 
@@ -101,7 +105,8 @@ func mounted(source, target string) (tree, error) {
 		return t, err
 	}
 	if !info.IsDir() {
-		t.top, t.as = filepath.Dir(source), filepath.Base(source)
+		t.top = filepath.Dir(source)
+		t.as = filepath.Base(source)
 	}
 	dir, err := os.Open(t.top)
 	if err != nil {
