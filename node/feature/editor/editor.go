@@ -18,8 +18,8 @@ import (
 // EditableFile is a Compose file that deploys a revision without other files or variables.
 type EditableFile struct {
 	api.AppConfig
-	// Origin is "own" for the file of the last deploy, "adjusted" for that file with some of the revision's values filled
-	// in, and "generated" otherwise.
+	// Origin is "own" for the file of the last deploy, "adjusted" for that file with some of the revision's values
+	// filled in, and "generated" otherwise.
 	Origin string `json:"origin"`
 }
 
@@ -32,7 +32,7 @@ var GetFile = op.Op[api.AppConfigQuery, EditableFile]{
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
 	op.Handle(h.Router, deploy.GetProject, server{h}.project)
-	op.Handle(h.Router, GetFile, func(ctx context.Context, p auth.Principal, q api.AppConfigQuery) (EditableFile, error) {
+	getFile := func(ctx context.Context, p auth.Principal, q api.AppConfigQuery) (EditableFile, error) {
 		config, err := api.GetAppConfig.Run(ctx, h.Router, p, q)
 		out := EditableFile{config, "generated"}
 		if err != nil || h.Uploads == nil {
@@ -46,12 +46,15 @@ func Serve(h *feature.Host) {
 		case err != nil && api.Classify(err).Kind == api.KindUnavailable:
 			return out, err
 		case text == own:
-			out.Compose, out.Origin = text, "own"
+			out.Compose = text
+			out.Origin = "own"
 		case text != "":
-			out.Compose, out.Origin = text, "adjusted"
+			out.Compose = text
+			out.Origin = "adjusted"
 		}
 		return out, nil // a stored file that cannot be read must not prevent edits
-	})
+	}
+	op.Handle(h.Router, GetFile, getFile)
 }
 
 // align runs [compose.Original.Align] in the parser process, which will also read the edited file.
@@ -81,7 +84,8 @@ func align(ctx context.Context, h *feature.Host, p auth.Principal, config api.Ap
 		past.Partial = true
 		return past, err
 	}
-	read, err := h.Uploads.Read(ctx, multipart.NewReader(&body, form.Boundary()), deploy.Request{Name: config.App, Past: past, Original: original},
+	read, err := h.Uploads.Read(ctx, multipart.NewReader(&body, form.Boundary()),
+		deploy.Request{Name: config.App, Past: past, Original: original},
 		func(_, service string) (compose.Home, error) {
 			return deploy.Home(revisions, service, "", h.Cluster.Node)
 		})
