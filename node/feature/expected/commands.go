@@ -26,17 +26,23 @@ func Commands() []op.Command {
 		Action: op.Custom(runPut),
 	}, {
 		Path: "node expect ls", Usage: "list the expected boards",
-		Action: op.Table(List, empty, []string{"NAME", "BOARD", "STATE", "AGE", "LABELS"}, func(e topology.ExpectedNode) []any {
-			state := "expected"
-			if e.NodeID != "" {
-				state = "joined"
-			}
-			return []any{e.Name, cmp.Or(e.Serial, e.MAC), state, op.Age(e.CreatedAt), e.Labels}
-		}),
+		Action: op.Table(List, empty, []string{"NAME", "BOARD", "STATE", "AGE", "LABELS"},
+			func(e topology.ExpectedNode) []any {
+				state := "expected"
+				if e.NodeID != "" {
+					state = "joined"
+				}
+				return []any{e.Name, cmp.Or(e.Serial, e.MAC), state, op.Age(e.CreatedAt), e.Labels}
+			}),
 	}, {
-		Path: "node expect rm", Args: "NAME", Usage: "stop expecting a board",
-		Help: "If the board has already joined, it stays in the cluster.", Examples: []string{"piccolo node expect rm kitchen"},
-		Action: op.Done(Remove, "removed", func(name string) string { return "Board " + name + " is no longer expected." }),
+		Path:     "node expect rm",
+		Args:     "NAME",
+		Usage:    "stop expecting a board",
+		Help:     "If the board has already joined, it stays in the cluster.",
+		Examples: []string{"piccolo node expect rm kitchen"},
+		Action: op.Done(Remove, "removed", func(name string) string {
+			return "Board " + name + " is no longer expected."
+		}),
 	}}
 }
 

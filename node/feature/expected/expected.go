@@ -69,19 +69,28 @@ func Serve(h *feature.Host) {
 }
 
 func (s server) put(ctx context.Context, _ auth.Principal, r api.ExpectRequest) (topology.ExpectedNode, error) {
-	e, err := topology.ExpectedNode{Name: r.Name, Serial: r.Serial, MAC: r.MAC, Labels: r.Labels, CreatedAt: s.Now().UTC()}.Normalize()
+	board := topology.ExpectedNode{
+		Name:      r.Name,
+		Serial:    r.Serial,
+		MAC:       r.MAC,
+		Labels:    r.Labels,
+		CreatedAt: s.Now().UTC(),
+	}
+	e, err := board.Normalize()
 	if err != nil {
 		return e, err
 	}
 	for _, n := range s.Cluster.Nodes() {
 		if n.Called(e.Name) {
-			return e, fmt.Errorf("%w: %s is already a node: to replace its SD card or board, run `piccolo node rm %s` first",
+			return e, fmt.Errorf("%w: %s is already a node: "+
+				"to replace its SD card or board, run `piccolo node rm %s` first",
 				store.ErrExists, e.Name, n.Name)
 		}
 	}
 	return e, s.boards.Save(ctx, e.Name, e, func(other topology.ExpectedNode) error {
 		if other.SameBoard(e) {
-			return fmt.Errorf("%w: this board is listed as %s: run `piccolo node expect rm %[2]s` first", store.ErrExists, other.Name)
+			return fmt.Errorf("%w: this board is listed as %s: run `piccolo node expect rm %[2]s` first",
+				store.ErrExists, other.Name)
 		}
 		return nil
 	})
@@ -100,12 +109,14 @@ func (s server) claim(ctx context.Context, r workload.Registration) (workload.Re
 	}
 	i := topology.FindExpected(list, r.Hardware)
 	if i < 0 {
-		return r, nil, fmt.Errorf("%w: this board (%s) is not expected: add it with `piccolo node expect`", auth.ErrDenied, r.Hardware)
+		return r, nil, fmt.Errorf("%w: this board (%s) is not expected: add it with `piccolo node expect`",
+			auth.ErrDenied, r.Hardware)
 	}
 	e := list[i]
 	if e.NodeID != "" {
 		return r, nil, fmt.Errorf("%w: this board (%s) already joined as %s: "+
-			"run `piccolo node rm %[3]s` and `piccolo node expect` to let it join again", auth.ErrDenied, r.Hardware, e.Name)
+			"run `piccolo node rm %[3]s` and `piccolo node expect` to let it join again",
+			auth.ErrDenied, r.Hardware, e.Name)
 	}
 	labels := map[string]string{}
 	maps.Copy(labels, r.Labels)
