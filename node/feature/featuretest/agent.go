@@ -57,10 +57,11 @@ func (a *agent) run(ctx context.Context) error {
 	return err
 }
 
-// synchronize fetches the plan and sends a report after each change. Calls fail until the session is open, and its first
-// notice triggers another attempt.
+// synchronize fetches the plan and sends a report after each change. Calls fail until the session is open, and its
+// first notice triggers another attempt.
 func (a *agent) synchronize(ctx context.Context) {
-	for plan := (workload.Plan{}); loop.Wait(ctx, a.changed, time.Duration(topology.DefaultConfig().HeartbeatInterval)); {
+	heartbeat := time.Duration(topology.DefaultConfig().HeartbeatInterval)
+	for plan := (workload.Plan{}); loop.Wait(ctx, a.changed, heartbeat); {
 		if p, err := a.c.Master.Plan(ctx, a.ID, plan.Revision, ""); err == nil && p != nil {
 			plan = *p
 			a.node.Apply(plan)

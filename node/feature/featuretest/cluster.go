@@ -91,7 +91,12 @@ func Start(t *testing.T, features ...func(*feature.Host)) *Cluster {
 	})
 	c.Must(err)
 	blobs.Serve(m.Apps())
-	o := api.Options{Self: self{c.Main, topology.RoleMaster}, Figures: m, Blobs: blobs, MasterAddress: func() string { return address }}
+	o := api.Options{
+		Self:          self{c.Main, topology.RoleMaster},
+		Figures:       m,
+		Blobs:         blobs,
+		MasterAddress: func() string { return address },
+	}
 	wiring.Master(&o, m)
 	c.Service = c.serve(m, o)
 	runtest.Run(t, "the master", m.Run)
@@ -118,11 +123,24 @@ func (c *Cluster) seed() *master.Seed {
 	c.tokenID = admin.ID
 	c.joinToken = join.Reveal()
 	return &master.Seed{
-		Cluster: topology.ClusterTopology{ID: clusterID, Name: "home", Type: topology.TypeBasic, Config: topology.DefaultConfig()},
+		Cluster: topology.ClusterTopology{
+			ID:     clusterID,
+			Name:   "home",
+			Type:   topology.TypeBasic,
+			Config: topology.DefaultConfig(),
+		},
 		Node: topology.Node{
-			ID: c.Main.ID, Name: c.Main.Name, IP: ip, Role: topology.RoleMaster, Seat: topology.SeatVoter,
-			Status: topology.StatusInitializing, Format: topology.Format, CreatedAt: c.Now(), GossipPort: gossipPort, APIPort: apiPort,
-			Platform: topology.Platform{Arch: arch},
+			ID:         c.Main.ID,
+			Name:       c.Main.Name,
+			IP:         ip,
+			Role:       topology.RoleMaster,
+			Seat:       topology.SeatVoter,
+			Status:     topology.StatusInitializing,
+			Format:     topology.Format,
+			CreatedAt:  c.Now(),
+			GossipPort: gossipPort,
+			APIPort:    apiPort,
+			Platform:   topology.Platform{Arch: arch},
 		},
 		AdminUser: adminRecord, JoinToken: joinRecord,
 		Keyring: workload.Keyring{Keys: [][]byte{make([]byte, gossip.KeySize)}},
@@ -160,7 +178,8 @@ func (c *Cluster) Skip(d time.Duration) {
 // AddApp deploys an app without services.
 func (c *Cluster) AddApp(name string) {
 	c.t.Helper()
-	_, _, err := c.Master.Apps().PutApp(c.t.Context(), workload.App{Name: name}, apps.Change{By: "test", Reason: "deploy"})
+	change := apps.Change{By: "test", Reason: "deploy"}
+	_, _, err := c.Master.Apps().PutApp(c.t.Context(), workload.App{Name: name}, change)
 	c.Must(err)
 }
 

@@ -66,8 +66,16 @@ func (n *Node) Registration() workload.Registration {
 	csr, err := n.Identity.CSR()
 	n.c.Must(err)
 	return workload.Registration{
-		NodeID: n.ID, Name: n.Name, Hostname: n.Name, IP: ip, GossipPort: gossipPort, Role: topology.RoleSub, Format: topology.Format,
-		Platform: topology.Platform{Arch: arch}, Token: n.c.joinToken, CSR: csr,
+		NodeID:     n.ID,
+		Name:       n.Name,
+		Hostname:   n.Name,
+		IP:         ip,
+		GossipPort: gossipPort,
+		Role:       topology.RoleSub,
+		Format:     topology.Format,
+		Platform:   topology.Platform{Arch: arch},
+		Token:      n.c.joinToken,
+		CSR:        csr,
 	}
 }
 
@@ -106,8 +114,18 @@ func (n *Node) Run(features ...func(*feature.Node)) *Node {
 	kept, err := cache.New(cache.Options{Dir: filepath.Join(n.dir, datadir.CacheDir)})
 	c.Must(err)
 	a := &agent{Node: n, answers: make(chan workload.Answer, 16), node: &feature.Node{
-		ID: n.ID, ClusterID: clusterID, DataDir: n.dir, RunDir: c.t.TempDir(), Identity: n.Identity, Source: n.Source, Clock: c.Clock,
-		Cache: kept, Epoch: c.Master.Epoch, View: c.view, OnReport: func() { wake.Up(n.changed) }, Logger: c.logger.With("on", n.Name),
+		ID:        n.ID,
+		ClusterID: clusterID,
+		DataDir:   n.dir,
+		RunDir:    c.t.TempDir(),
+		Identity:  n.Identity,
+		Source:    n.Source,
+		Clock:     c.Clock,
+		Cache:     kept,
+		Epoch:     c.Master.Epoch,
+		View:      c.view,
+		OnReport:  func() { wake.Up(n.changed) },
+		Logger:    c.logger.With("on", n.Name),
 	}}
 	for _, serve := range features {
 		serve(a.node)
@@ -115,7 +133,10 @@ func (n *Node) Run(features ...func(*feature.Node)) *Node {
 	c.mesh.lost.Delete(n.ID)
 	stopFeatures := runtest.Run(c.t, "the features of "+n.Name, a.node.Run)
 	stopSession := runtest.Run(c.t, "the session of "+n.Name, a.run)
-	n.stop = func() { stopSession(); stopFeatures() }
+	n.stop = func() {
+		stopSession()
+		stopFeatures()
+	}
 	runtest.Until(c.t, n.Name+" is Ready", func() bool { return n.Record().Status == topology.StatusReady })
 	return n
 }
@@ -140,7 +161,9 @@ func (n *Node) ReportContainers(list ...workload.Container) {
 	n.c.t.Helper()
 	n.Report(func(_ workload.Plan, r *workload.Report) { r.Containers = list })
 	runtest.Until(n.c.t, "the containers of "+n.Name, func() bool {
-		return slices.EqualFunc(n.c.Master.Containers(n.ID), list, func(a, b workload.Container) bool { return a.ID == b.ID })
+		return slices.EqualFunc(n.c.Master.Containers(n.ID), list, func(a, b workload.Container) bool {
+			return a.ID == b.ID
+		})
 	})
 }
 

@@ -17,7 +17,8 @@ import (
 func (c *Cluster) Handler(changes ...func(*rest.HandlerOptions)) *rest.Handler {
 	c.t.Helper()
 	metrics := prometheus.NewRegistry()
-	metrics.MustRegister(prometheus.NewCounter(prometheus.CounterOpts{Name: "piccolo_test_total", Help: "Only for tests."}))
+	counter := prometheus.NewCounter(prometheus.CounterOpts{Name: "piccolo_test_total", Help: "Only for tests."})
+	metrics.MustRegister(counter)
 	o := rest.HandlerOptions{
 		Service:      c.Service,
 		Hub:          c.Hub,
