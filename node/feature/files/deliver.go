@@ -11,8 +11,8 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// deliver brings the writable project paths of an instance to the version that its mounts name. With settled, it acts only
-// if the instance already has a container.
+// deliver brings the writable project paths of an instance to the version that its mounts name. With settled, it acts
+// only if the instance already has a container.
 func (f *Files) deliver(ctx context.Context, i workload.Instance, settled bool) error {
 	for name, id := range i.Spec.Deliveries(i.App) {
 		own := workload.OwnPath(i.App, name)
@@ -49,7 +49,8 @@ func (f *Files) deliver(ctx context.Context, i workload.Instance, settled bool) 
 		if err != nil {
 			return fmt.Errorf("deliver the project's files: %w", err)
 		} else if skipped != "" {
-			f.opts.Warn(i.App, fmt.Sprintf("app %s: %s keeps its files instead of getting those of revision %d: %s", i.App, own, i.Revision, skipped))
+			f.opts.Warn(i.App, fmt.Sprintf("app %s: %s keeps its files instead of getting those of revision %d: %s",
+				i.App, own, i.Revision, skipped))
 		}
 		for _, dir := range transfer.RemovedFiles(path) {
 			if !slices.Contains(before, dir) {

@@ -26,8 +26,8 @@ import (
 type Options struct {
 	// Dir is the directory for the plaintext files. It must be in RAM.
 	Dir string
-	// Directories holds the read-only directories of projects. It is on the disk, because Dir is emptied when the daemon
-	// stops, and running containers would lose their files.
+	// Directories holds the read-only directories of projects. It is on the disk, because Dir is emptied when the
+	// daemon stops, and running containers would lose their files.
 	Directories string
 	// Fill creates a host path from an archive, unless it exists.
 	Fill func(ctx context.Context, path string, archive io.Reader) error
@@ -63,8 +63,8 @@ type Files struct {
 	opts Options
 	// changed signals a new plan or a newly attached master. Its capacity is 1.
 	changed chan struct{}
-	// unpacking serializes the changes to project files. It is taken before mu. layering is taken before it, and lets one large
-	// directory at a time be unpacked without delaying the others.
+	// unpacking serializes the changes to project files. It is taken before mu. layering is taken before it, and lets
+	// one large directory at a time be unpacked without delaying the others.
 	unpacking, layering sync.Mutex
 
 	mu        sync.Mutex
@@ -83,7 +83,12 @@ func New(o Options) *Files {
 // Master serves secrets, configs and certificates.
 type Master interface {
 	// File returns the latest version of a file and its content. NAME@VERSION selects a replaced version.
-	File(ctx context.Context, node string, kind workload.FileKind, name string) (version string, content []byte, err error)
+	File(
+		ctx context.Context,
+		node string,
+		kind workload.FileKind,
+		name string,
+	) (version string, content []byte, err error)
 }
 
 // filesAgain is the retry interval for files that could not be fetched.
@@ -192,7 +197,8 @@ func (f *Files) place(ctx context.Context, path string, u fileUse) error {
 	defer func() { _ = os.Remove(temp.Name()) }() // fails after a successful rename
 	_, err = temp.Write(content)
 	// Chmod must precede Chown: the service lacks CAP_FOWNER, so it cannot change another user's file.
-	if err := errors.Join(err, temp.Chmod(os.FileMode(u.Mode).Perm()), temp.Chown(u.UID, u.GID), temp.Close()); err != nil {
+	err = errors.Join(err, temp.Chmod(os.FileMode(u.Mode).Perm()), temp.Chown(u.UID, u.GID), temp.Close())
+	if err != nil {
 		return err
 	}
 	return os.Rename(temp.Name(), path)
@@ -266,8 +272,10 @@ func (f *Files) copy(u fileUse) ([]byte, error) {
 	f.reported[entry] = true
 	f.mu.Unlock()
 	if first {
-		f.opts.Logger.Error("local copy of a file is damaged; it will be fetched again when a master is reachable", "kind", u.kind, "name", u.Name, "error", err)
-		f.opts.Tell("FileDamaged", fmt.Sprintf("this node's copy of %s %s is damaged: it will be fetched again when a master is reachable", u.kind, u.Name))
+		f.opts.Logger.Error("local copy of a file is damaged; it will be fetched again when a master is reachable",
+			"kind", u.kind, "name", u.Name, "error", err)
+		f.opts.Tell("FileDamaged", fmt.Sprintf("this node's copy of %s %s is damaged: "+
+			"it will be fetched again when a master is reachable", u.kind, u.Name))
 	}
 	return nil, fmt.Errorf("this node's copy is %w", sealedfiles.ErrDamaged)
 }
@@ -286,11 +294,13 @@ func (f *Files) keep(u fileUse, content []byte) error {
 // tryKeep is like keep but only logs a failure. The instance can still start, but needs a master after the next reboot.
 func (f *Files) tryKeep(u fileUse, content []byte) {
 	if err := f.keep(u, content); err != nil {
-		f.opts.Logger.Warn("cannot cache file: instances that use it will need a master to start after a reboot", "kind", u.kind, "name", u.Name, "error", err)
+		f.opts.Logger.Warn("cannot cache file: instances that use it will need a master to start after a reboot",
+			"kind", u.kind, "name", u.Name, "error", err)
 	}
 }
 
-// credentials returns the fileUse for the credentials of a registry or broker. Plans do not version them, so the latest are used.
+// credentials returns the fileUse for the credentials of a registry or broker. Plans do not version them, so
+// the latest are used.
 func credentials(secret string) fileUse {
 	return fileUse{workload.KindSecret, workload.SecretUse{Name: secret, Version: "newest"}}
 }
@@ -363,7 +373,8 @@ func (f *Files) Wake() {
 func (f *Files) Run(ctx context.Context) error {
 	for {
 		var again <-chan time.Time
-		if err := f.gather(ctx); err != nil && ctx.Err() == nil && f.opts.Master() != nil { // Wake is called when a master is attached
+		// Wake is called when a master is attached.
+		if err := f.gather(ctx); err != nil && ctx.Err() == nil && f.opts.Master() != nil {
 			if !errors.Is(err, errOlder) {
 				f.opts.Logger.Info("some secrets or configs are not cached on this node yet", "error", err)
 			}
@@ -410,7 +421,9 @@ func (f *Files) gather(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, filesAgain)
 	defer cancel()
 	f.mu.Lock()
-	instances, hosts, plan := f.instances, f.hosts, f.plan
+	instances := f.instances
+	hosts := f.hosts
+	plan := f.plan
 	f.mu.Unlock()
 	if plan == 0 { // no plan yet, or it was lost; the next plan may need the copies
 		return nil

@@ -16,8 +16,8 @@ import (
 
 func (u fileUse) layered() bool { return u.Layers("") != "" }
 
-// Prefetch downloads and unpacks the large directories of an instance, so that its predecessor can run meanwhile. It calls
-// begin before each one.
+// Prefetch downloads and unpacks the large directories of an instance, so that its predecessor can run meanwhile. It
+// calls begin before each one.
 func (f *Files) Prefetch(ctx context.Context, i workload.Instance, begin func()) error {
 	for _, u := range usesOf(i) {
 		if u.layered() {
@@ -57,7 +57,8 @@ func (f *Files) unpackLayers(ctx context.Context, u fileUse, dir string) error {
 		return err
 	}
 	if free, _, err := disk.Space(temp); err == nil && free-transfer.Reserve < list.Bytes {
-		return fmt.Errorf("not enough disk space: %s needed, %s free", op.Bytes(list.Bytes+transfer.Reserve), op.Bytes(free))
+		return fmt.Errorf("not enough disk space: %s needed, %s free",
+			op.Bytes(list.Bytes+transfer.Reserve), op.Bytes(free))
 	}
 	root, err := os.OpenRoot(temp)
 	if err != nil {

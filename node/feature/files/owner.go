@@ -19,8 +19,8 @@ import (
 // firstUser owns the project's files for a service without a numeric user.
 const firstUser = 1000
 
-// giveToUser makes the container's user the owner of the project's private files and empty writable directories. Only the
-// container knows that user, who may come from the image, so this has no effect until it exists.
+// giveToUser makes the container's user the owner of the project's private files and empty writable directories. Only
+// the container knows that user, who may come from the image, so this has no effect until it exists.
 func (f *Files) giveToUser(ctx context.Context, i workload.Instance) error {
 	var private, empty []string
 	for _, u := range i.Spec.Secrets {
@@ -29,7 +29,8 @@ func (f *Files) giveToUser(ctx context.Context, i workload.Instance) error {
 		}
 	}
 	for _, m := range i.Spec.Mounts {
-		if dir := cmp.Or(i.Homes[m.Source].Dir, m.Source); !m.ReadOnly && workload.IsOwnPath(i.App, m.Source) && unclaimed(dir) {
+		dir := cmp.Or(i.Homes[m.Source].Dir, m.Source)
+		if !m.ReadOnly && workload.IsOwnPath(i.App, m.Source) && unclaimed(dir) {
 			empty = append(empty, dir)
 		}
 	}
