@@ -21,9 +21,10 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// An export is an image from another node's Podman: a JSON list of its manifests and configuration, followed by a Docker
-// archive. The archive's layers are uncompressed, so the registry's manifest does not describe them. The receiver follows
-// the planned digest through the manifests to the configuration, which has their digests, and so need not trust the sender.
+// An export is an image from another node's Podman: a JSON list of its manifests and configuration, followed by a
+// Docker archive. The archive's layers are uncompressed, so the registry's manifest does not describe them. The
+// receiver follows the planned digest through the manifests to the configuration, which has their digests, and so need
+// not trust the sender.
 
 // Export writes the export of a local image. podmanRoot is Podman's storage directory.
 func Export(ctx context.Context, e *podman.Engine, podmanRoot, id string, w io.Writer) error {
@@ -40,7 +41,8 @@ type copiedManifest struct {
 	MediaType     types.MediaType `json:"mediaType"`
 	Config        v1.Descriptor   `json:"config"`
 	Layers        []v1.Descriptor `json:"layers"`
-	// Originals holds the registry's index and manifest. Podman stores them with the rest, so a copy can be copied again.
+	// Originals holds the registry's index and manifest. Podman stores them with the rest, so a copy
+	// can be copied again.
 	Originals [][]byte `json:"piccoloOriginals"`
 }
 
@@ -98,9 +100,16 @@ func verified(files [][]byte, digest string, want podman.Platform) (out copiedMa
 	return out, config, nil
 }
 
-// fromNode loads a registry's image from another node's Podman. r must have a digest. The error matches ErrNotFound if no
-// node has the image.
-func (l *Local) fromNode(ctx context.Context, r workload.ImageRef, ref string, o podman.PullOptions, want podman.Platform, progress func(string)) (podman.Image, error) {
+// fromNode loads a registry's image from another node's Podman. r must have a digest. The error matches ErrNotFound if
+// no node has the image.
+func (l *Local) fromNode(
+	ctx context.Context,
+	r workload.ImageRef,
+	ref string,
+	o podman.PullOptions,
+	want podman.Platform,
+	progress func(string),
+) (podman.Image, error) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -110,7 +119,8 @@ func (l *Local) fromNode(ctx context.Context, r workload.ImageRef, ref string, o
 	receiving, received := context.WithCancel(ctx)
 	defer received()
 	workers.Go(func() { w.CloseWithError(l.opts.Export(receiving, ref, want, w)) })
-	workers.Go(func() { // the other node sends no layer until Podman has written the whole archive; Export has its own timeout
+	// The other node sends no layer until Podman has written the whole archive; Export has its own timeout.
+	workers.Go(func() {
 		for wake.Sleep(receiving, progressEvery) {
 			progress("copying image " + ref + " from another node")
 		}

@@ -139,7 +139,8 @@ func (d describer) image(m manifest, platform *v1.Platform) error {
 		}
 	}
 	if platform == nil || platform.Architecture == "" {
-		own, err := m.platforms(func(digest string) ([]byte, error) { return d.store.Read(digest, workload.MaxManifest) })
+		readManifest := func(digest string) ([]byte, error) { return d.store.Read(digest, workload.MaxManifest) }
+		own, err := m.platforms(readManifest)
 		if err != nil {
 			return err
 		}

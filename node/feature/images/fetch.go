@@ -76,7 +76,13 @@ func (f *Fetcher) Fetch(ctx context.Context, digest string, progress func(text s
 }
 
 // fetchFrom is like Fetch, with other sources and another limit on concurrent downloads.
-func (f *Fetcher) fetchFrom(ctx context.Context, digest string, sources func(string) []Source, slots *semaphore.Weighted, progress func(string)) error {
+func (f *Fetcher) fetchFrom(
+	ctx context.Context,
+	digest string,
+	sources func(string) []Source,
+	slots *semaphore.Weighted,
+	progress func(string),
+) error {
 	for {
 		if _, ok := f.store.Size(digest); ok {
 			return nil
@@ -104,7 +110,13 @@ func (f *Fetcher) fetchFrom(ctx context.Context, digest string, sources func(str
 	}
 }
 
-func (f *Fetcher) fetch(ctx context.Context, digest string, sources func(string) []Source, slots *semaphore.Weighted, progress func(string)) error {
+func (f *Fetcher) fetch(
+	ctx context.Context,
+	digest string,
+	sources func(string) []Source,
+	slots *semaphore.Weighted,
+	progress func(string),
+) error {
 	if err := slots.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -258,7 +270,8 @@ func (f *Fetcher) near(ctx context.Context, s Source, digest string, progress fu
 	for range neighbourRounds {
 		list, err := guide.Near(ctx, digest, not)
 		if err != nil {
-			f.logger.Debug("cannot get the sources of a blob from a node", "node", s.Name(), "digest", digest, "error", err)
+			f.logger.Debug("cannot get the sources of a blob from a node",
+				"node", s.Name(), "digest", digest, "error", err)
 		}
 		if err != nil || len(list) == 0 {
 			return false
@@ -275,8 +288,9 @@ func (f *Fetcher) near(ctx context.Context, s Source, digest string, progress fu
 	return false
 }
 
-// fromNeighbour downloads a blob from a neighbor. While the neighbor is still downloading the blob, it tries once to follow
-// that download. If that fails, as with a node that serves only complete blobs, it gets the rest when the neighbor has it.
+// fromNeighbour downloads a blob from a neighbor. While the neighbor is still downloading the blob, it tries once to
+// follow that download. If that fails, as with a node that serves only complete blobs, it gets the rest when the
+// neighbor has it.
 func (f *Fetcher) fromNeighbour(ctx context.Context, n Neighbour, digest string, progress func(string)) error {
 	following, stop := context.WithCancel(ctx)
 	defer stop()
@@ -304,7 +318,8 @@ func (f *Fetcher) fromNeighbour(ctx context.Context, n Neighbour, digest string,
 	return err
 }
 
-// await waits for a neighbor to finish downloading a blob. It calls partial whenever the neighbor has a part of the blob.
+// await waits for a neighbor to finish downloading a blob. It calls partial whenever the neighbor has
+// a part of the blob.
 func (f *Fetcher) await(ctx context.Context, n Neighbour, digest string, progress func(string), partial func()) error {
 	began := f.now()
 	moved := began
@@ -324,7 +339,8 @@ func (f *Fetcher) await(ctx context.Context, n Neighbour, digest string, progres
 			before = have
 		}
 		if now.Sub(moved) >= neighbourStall || now.Sub(began) >= neighbourTime {
-			return fmt.Errorf("wait for node %s to fetch blob %s: %d KiB received after %s: %w", n.Name(), Short(digest), have>>10, now.Sub(began).Round(time.Second), errSlow)
+			return fmt.Errorf("wait for node %s to fetch blob %s: %d KiB received after %s: %w",
+				n.Name(), Short(digest), have>>10, now.Sub(began).Round(time.Second), errSlow)
 		}
 		if have > 0 {
 			partial()
@@ -343,7 +359,8 @@ var errSlow = errors.New("download is too slow")
 // shun temporarily excludes a neighbor if err is its fault.
 func (f *Fetcher) shun(n Neighbour, err error) {
 	f.logger.Debug("cannot fetch a blob from a neighbor", "node", n.Name(), "error", err)
-	if errors.Is(err, ErrNotFound) || errors.Is(err, ErrFull) || errors.Is(err, errSlow) || errors.Is(err, context.Canceled) {
+	if errors.Is(err, ErrNotFound) || errors.Is(err, ErrFull) ||
+		errors.Is(err, errSlow) || errors.Is(err, context.Canceled) {
 		return
 	}
 	f.mu.Lock()
@@ -486,7 +503,8 @@ func (s *Shares) forget(now time.Time) {
 		if now.Sub(x.asked) >= shareLife {
 			delete(s.all, k)
 		} else if !x.asked.After(at) {
-			oldest, at = k, x.asked
+			oldest = k
+			at = x.asked
 		}
 	}
 	if len(s.all) >= maxShares {

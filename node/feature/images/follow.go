@@ -13,9 +13,9 @@ const followStep = 1 << 20
 
 var errInterrupted = errors.New("the blob's download was interrupted")
 
-// Follow opens a blob that is being written, and returns its final size. A read waits for its data, and fails if the write
-// ends without it. The last byte can be read only after the blob has been verified. The error matches ErrNotFound if no
-// write is in progress.
+// Follow opens a blob that is being written, and returns its final size. A read waits for its data, and fails if the
+// write ends without it. The last byte can be read only after the blob has been verified. The error matches ErrNotFound
+// if no write is in progress.
 func (s *Store) Follow(digest string) (io.ReadSeekCloser, int64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

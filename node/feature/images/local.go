@@ -47,8 +47,8 @@ type LocalOptions struct {
 	// the registry.
 	Sharing func(ref string) NearFunc
 	Origin  Origin
-	// Export, if not nil, writes another node's export of an image; see the function Export. It returns ErrNotFound if no
-	// node has the image.
+	// Export, if not nil, writes another node's export of an image; see the function Export. It returns ErrNotFound if
+	// no node has the image.
 	Export func(ctx context.Context, ref string, platform podman.Platform, w io.Writer) error
 	// Flush writes Podman's storage to disk.
 	Flush func(context.Context) error
@@ -93,7 +93,9 @@ func (l *Local) Image(ctx context.Context, ref string) (podman.Image, error) {
 
 // Pull ensures that an image is present for the wanted platform, subject to the pull policy. It prefers the cluster's
 // copy to the registry. If progress is not nil, it is called for each step. Errors come from the engine.
-func (l *Local) Pull(ctx context.Context, ref string, o podman.PullOptions, progress func(line string)) (podman.Image, error) {
+func (l *Local) Pull(
+	ctx context.Context, ref string, o podman.PullOptions, progress func(line string),
+) (podman.Image, error) {
 	if progress == nil {
 		progress = func(string) {}
 	}
@@ -117,7 +119,8 @@ func (l *Local) Pull(ctx context.Context, ref string, o podman.PullOptions, prog
 	}
 	here, err := l.Image(ctx, ref)
 	switch {
-	case o.Policy != podman.PullNever && (o.Suspect || podman.Unreadable(err)): // an interrupted pull has left it under another name
+	// An interrupted pull has left it under another name.
+	case o.Policy != podman.PullNever && (o.Suspect || podman.Unreadable(err)):
 	case err != nil && !errors.Is(err, podman.ErrImageNotFound):
 		return here, err
 	case o.Policy == podman.PullNever && err != nil && o.FromCluster && r.Digest != "":
@@ -138,7 +141,14 @@ func (l *Local) Pull(ctx context.Context, ref string, o podman.PullOptions, prog
 }
 
 // download gets an image from the cluster, through neighbors or from its registry.
-func (l *Local) download(ctx context.Context, ref string, r workload.ImageRef, o podman.PullOptions, want podman.Platform, progress func(string)) (podman.Image, error) {
+func (l *Local) download(
+	ctx context.Context,
+	ref string,
+	r workload.ImageRef,
+	o podman.PullOptions,
+	want podman.Platform,
+	progress func(string),
+) (podman.Image, error) {
 	image, found, inCluster := l.resolve(ctx, r)
 	if found && image.Registry == "" {
 		got, err := l.provide(ctx, ref, image, o, want, progress)
@@ -148,10 +158,13 @@ func (l *Local) download(ctx context.Context, ref string, r workload.ImageRef, o
 		inCluster = err
 	}
 	if o.Policy == podman.PullNever {
-		return podman.Image{}, fmt.Errorf("image %s is not on this node, and the pull policy is never; fetching it from the cluster failed: %w", ref, inCluster)
+		return podman.Image{}, fmt.Errorf("image %s is not on this node, and the pull policy is never; "+
+			"fetching it from the cluster failed: %w", ref, inCluster)
 	}
 	if strings.HasPrefix(ref, "localhost/") && inCluster == nil {
-		return podman.Image{}, fmt.Errorf("%w %s: it is neither on this node nor in the cluster, and localhost/ is not a registry; try: piccolo image push %s on the machine that built it", podman.ErrImageNotFound, ref, ref)
+		return podman.Image{}, fmt.Errorf("%w %s: it is neither on this node nor in the cluster, "+
+			"and localhost/ is not a registry; try: piccolo image push %s on the machine that built it",
+			podman.ErrImageNotFound, ref, ref)
 	}
 	got, err := l.fromOrigin(ctx, ref, r, o, want, progress)
 	if err != nil && found && inCluster != nil && l.wasPushed(ctx, r) { // the registry never had it
@@ -172,7 +185,14 @@ func (l *Local) wasPushed(ctx context.Context, r workload.ImageRef) bool {
 
 // fromOrigin gets a registry's image. If the registry fails, it copies a digest from another node's Podman, which costs
 // both nodes more disk writes than a pull.
-func (l *Local) fromOrigin(ctx context.Context, ref string, r workload.ImageRef, o podman.PullOptions, want podman.Platform, progress func(string)) (got podman.Image, err error) {
+func (l *Local) fromOrigin(
+	ctx context.Context,
+	ref string,
+	r workload.ImageRef,
+	o podman.PullOptions,
+	want podman.Platform,
+	progress func(string),
+) (got podman.Image, err error) {
 	var places []podman.Source
 	if l.opts.Export != nil && r.Digest != "" {
 		places, _ = l.opts.Origin.unrestricted(r) // Podman reports the error
@@ -207,9 +227,11 @@ func (l *Local) fromOrigin(ctx context.Context, ref string, r workload.ImageRef,
 	if got, err = l.fromRegistry(ctx, ref, r, o, progress); err == nil {
 		return got, nil
 	}
-	ownFault := errors.Is(err, podman.ErrDown) || errors.Is(err, podman.ErrNoSpace) || errors.Is(err, podman.ErrWrongPlatform)
+	ownFault := errors.Is(err, podman.ErrDown) || errors.Is(err, podman.ErrNoSpace) ||
+		errors.Is(err, podman.ErrWrongPlatform)
 	if limited && !ownFault && !errors.Is(err, podman.ErrPullLimit) {
-		err = fmt.Errorf("pull image %s: %w; try: %s", r.Tagged(), podman.ErrPullLimit, podman.Hint(podman.ErrPullLimit))
+		err = fmt.Errorf("pull image %s: %w; try: %s",
+			r.Tagged(), podman.ErrPullLimit, podman.Hint(podman.ErrPullLimit))
 	}
 	if !ownFault && ctx.Err() == nil && copied() {
 		return got, nil
@@ -241,20 +263,34 @@ func (l *Local) wanted(o podman.PullOptions) (podman.Platform, error) {
 }
 
 func wrongPlatform(ref string, are []string, want podman.Platform) error {
-	return fmt.Errorf("use image %s: %w: found %s, need %s; try: push an image for this platform too, or deploy to other nodes", ref, podman.ErrWrongPlatform, strings.Join(are, ", "), want)
+	return fmt.Errorf("use image %s: %w: found %s, need %s; try: "+
+		"push an image for this platform too, or deploy to other nodes",
+		ref, podman.ErrWrongPlatform, strings.Join(are, ", "), want)
 }
 
 // provide loads an image that is stored in the cluster.
-func (l *Local) provide(ctx context.Context, ref string, i workload.Image, o podman.PullOptions, want podman.Platform, progress func(string)) (podman.Image, error) {
+func (l *Local) provide(
+	ctx context.Context,
+	ref string,
+	i workload.Image,
+	o podman.PullOptions,
+	want podman.Platform,
+	progress func(string),
+) (podman.Image, error) {
 	fetch := func(ctx context.Context, digest string) error { return l.opts.Fetcher.Fetch(ctx, digest, progress) }
 	defer l.opts.Store.Hold(i.Digest)()
-	g := &registry{store: l.opts.Store, fetch: fetch, root: i.Digest, manifest: func(ctx context.Context, digest string) ([]byte, error) {
-		defer l.opts.Store.Hold(digest)()
-		if err := fetch(ctx, digest); err != nil {
-			return nil, err
-		}
-		return l.opts.Store.Read(digest, workload.MaxManifest)
-	}}
+	g := &registry{
+		store: l.opts.Store,
+		fetch: fetch,
+		root:  i.Digest,
+		manifest: func(ctx context.Context, digest string) ([]byte, error) {
+			defer l.opts.Store.Hold(digest)()
+			if err := fetch(ctx, digest); err != nil {
+				return nil, err
+			}
+			return l.opts.Store.Read(digest, workload.MaxManifest)
+		},
+	}
 	platforms, err := readPlatforms(i.Digest, func(digest string) ([]byte, error) { return g.manifest(ctx, digest) })
 	if err != nil {
 		return podman.Image{}, fmt.Errorf("fetch image %s: %w", ref, err)
@@ -269,15 +305,23 @@ func (l *Local) provide(ctx context.Context, ref string, i workload.Image, o pod
 	return l.load(ctx, ref, workload.LocalImage(i.Ref+"@"+i.Digest), g, o, progress)
 }
 
-// load makes Podman pull the image ref from g, and gives it the local name. Layers that Podman already has are not fetched.
-func (l *Local) load(ctx context.Context, ref, name string, g *registry, o podman.PullOptions, progress func(string)) (podman.Image, error) {
+// load makes Podman pull the image ref from g, and gives it the local name. Layers that Podman already
+// has are not fetched.
+func (l *Local) load(
+	ctx context.Context, ref, name string, g *registry, o podman.PullOptions, progress func(string),
+) (podman.Image, error) {
 	lent, end, err := g.lend(l.opts.Logger)
 	if err != nil {
 		return podman.Image{}, err
 	}
 	defer end()
 	// The registry is this process, so TLS is not needed.
-	options := podman.PullOptions{Policy: podman.PullAlways, Platform: o.Platform, Suspect: o.Suspect, TLSVerify: new(false)}
+	options := podman.PullOptions{
+		Policy:    podman.PullAlways,
+		Platform:  o.Platform,
+		Suspect:   o.Suspect,
+		TLSVerify: new(false),
+	}
 	image, err := l.opts.Engine.Pull(ctx, lent, options, progress)
 	if err != nil && ctx.Err() == nil && g.interrupted.Load() {
 		image, err = l.opts.Engine.Pull(ctx, lent, options, progress)
@@ -334,12 +378,16 @@ func registryRef(ref string) string {
 // hasDigest reports whether image id in before has the digest reference name.
 func hasDigest(before []podman.Image, id, name string) bool {
 	return slices.ContainsFunc(before, func(b podman.Image) bool {
-		return b.ID == id && slices.ContainsFunc(b.Digests, func(d string) bool { return d == name || strings.HasSuffix(d, "/"+name) })
+		return b.ID == id && slices.ContainsFunc(b.Digests, func(d string) bool {
+			return d == name || strings.HasSuffix(d, "/"+name)
+		})
 	})
 }
 
 // fromRegistry makes Podman pull an image from its registry.
-func (l *Local) fromRegistry(ctx context.Context, ref string, r workload.ImageRef, o podman.PullOptions, progress func(string)) (podman.Image, error) {
+func (l *Local) fromRegistry(
+	ctx context.Context, ref string, r workload.ImageRef, o podman.PullOptions, progress func(string),
+) (podman.Image, error) {
 	before, unlisted := l.opts.Engine.Images(ctx)
 	if unlisted != nil && !errors.Is(unlisted, podman.ErrRejected) {
 		return podman.Image{}, unlisted
@@ -420,8 +468,9 @@ func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (
 	return next, errs
 }
 
-// repair removes an image that is corrupt on disk, so that it is pulled again, and reports whether it was corrupt. It does
-// not remove an image that another container uses, or a tag that the user added. A digest can always be pulled again.
+// repair removes an image that is corrupt on disk, so that it is pulled again, and reports whether it was
+// corrupt. It does not remove an image that another container uses, or a tag that the user added. A digest can
+// always be pulled again.
 func (l *Local) repair(ctx context.Context, ref string, policy podman.PullPolicy, progress func(string)) (bool, error) {
 	name := workload.LocalImage(ref)
 	damage := l.opts.Engine.CheckImageWithProgress(ctx, name, progress)
@@ -487,7 +536,8 @@ func (l *Local) repairOthers(ctx context.Context, progress func(string)) {
 		if len(names) == 0 {
 			continue
 		}
-		if err := l.opts.Engine.CheckImageWithProgress(ctx, names[0], progress); !errors.Is(err, podman.ErrImageDamaged) {
+		err := l.opts.Engine.CheckImageWithProgress(ctx, names[0], progress)
+		if !errors.Is(err, podman.ErrImageDamaged) {
 			continue
 		}
 		for _, n := range names {

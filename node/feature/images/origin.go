@@ -88,9 +88,11 @@ func (o Origin) resolve(ctx context.Context, r workload.ImageRef, out *workload.
 	return failed
 }
 
-// access returns what a request to one registry or mirror needs. It uses only that host's own credentials, regardless of
-// redirections in registries.conf.
-func (o Origin) access(ctx context.Context, place podman.Source) (name.Reference, authn.Authenticator, *http.Transport, error) {
+// access returns what a request to one registry or mirror needs. It uses only that host's own credentials, regardless
+// of redirections in registries.conf.
+func (o Origin) access(
+	ctx context.Context, place podman.Source,
+) (name.Reference, authn.Authenticator, *http.Transport, error) {
 	options := []name.Option{name.StrictValidation}
 	if place.Insecure {
 		options = append(options, name.Insecure)
@@ -223,7 +225,8 @@ func platformsOf(got *remote.Descriptor, out *workload.Image) error {
 	})
 	for _, p := range all {
 		if p.Architecture != "" {
-			out.Platforms = append(out.Platforms, (&v1.Platform{OS: p.OS, Architecture: p.Architecture, Variant: p.Variant}).String())
+			platform := &v1.Platform{OS: p.OS, Architecture: p.Architecture, Variant: p.Variant}
+			out.Platforms = append(out.Platforms, platform.String())
 		}
 	}
 	return err

@@ -116,7 +116,8 @@ func (c registries) full(r workload.ImageRef) (string, error) {
 		return long + ":" + r.Tag, nil
 	}
 	if len(c.Search) > 0 && c.Search[0] != "docker.io" {
-		return "", fmt.Errorf("the image name has no registry, and registries.conf makes Podman search %s: add the registry to the name", strings.Join(c.Search, ", "))
+		return "", fmt.Errorf("the image name has no registry, and registries.conf makes Podman search %s: "+
+			"add the registry to the name", strings.Join(c.Search, ", "))
 	}
 	if !more {
 		return "docker.io/library/" + r.Tagged(), nil

@@ -32,7 +32,8 @@ type registry struct {
 	requested sync.Map
 	// The manifest with the digest root is served as name:tag.
 	name, tag, root string
-	// held means that the caller holds the blobs. A request's own hold can outlast the pull, and keep them from being dropped.
+	// held means that the caller holds the blobs. A request's own hold can outlast the pull, and keep them
+	// from being dropped.
 	held bool
 	// interrupted is set once a layer was cut short. From then on, only complete blobs are served.
 	interrupted atomic.Bool
@@ -111,8 +112,8 @@ func (g *registry) serveBlob(w http.ResponseWriter, r *http.Request, digest stri
 	http.ServeContent(w, r, "", time.Time{}, f)
 }
 
-// stream sends a blob while it is being fetched. It reports false, and sends nothing, if ctx is done before the download
-// begins.
+// stream sends a blob while it is being fetched. It reports false, and sends nothing, if ctx is done before the
+// download begins.
 func (g *registry) stream(ctx context.Context, w http.ResponseWriter, digest string) bool {
 	g.store.awaitWrite(ctx, digest)
 	f, size, err := g.store.Follow(digest)
@@ -151,7 +152,8 @@ func (g *registry) lend(logger *slog.Logger) (ref string, end func(), err error)
 	if err != nil {
 		return "", nil, fmt.Errorf("start a temporary registry for Podman: %w", err)
 	}
-	g.name, g.tag = strings.ToLower(rand.Text())+"/image", "lent"
+	g.name = strings.ToLower(rand.Text()) + "/image"
+	g.tag = "lent"
 	server := &http.Server{
 		Handler:           g,
 		ReadHeaderTimeout: 5 * time.Second,

@@ -31,7 +31,9 @@ type NearFunc func(ctx context.Context, digest string, not []string) ([]Neighbou
 //
 // Each node gets the manifests from the registry with its own credentials. They are never stored: other nodes take a
 // manifest in a master's store for a pushed image, and would expect all of its layers there.
-func (l *Local) share(ctx context.Context, r workload.ImageRef, o podman.PullOptions, near NearFunc, progress func(string)) (podman.Image, error) {
+func (l *Local) share(
+	ctx context.Context, r workload.ImageRef, o podman.PullOptions, near NearFunc, progress func(string),
+) (podman.Image, error) {
 	u, err := l.opts.Origin.upstream(ctx, r)
 	if err != nil {
 		return podman.Image{}, err
@@ -41,14 +43,19 @@ func (l *Local) share(ctx context.Context, r workload.ImageRef, o podman.PullOpt
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	slots := semaphore.NewWeighted(maxFetches) // a slow registry must not delay other images
-	g := &registry{store: l.opts.Store, root: r.Digest, manifest: u.manifest, fetch: func(ctx context.Context, digest string) error {
-		err := l.opts.Fetcher.fetchFrom(ctx, digest, func(string) []Source { return []Source{u} }, slots, progress)
-		if err != nil && ctx.Err() == nil {
-			fail(err) // Podman would retry until the pull counts as stalled
-		}
-		l.opts.Store.markShared(digest)
-		return err
-	}}
+	g := &registry{
+		store:    l.opts.Store,
+		root:     r.Digest,
+		manifest: u.manifest,
+		fetch: func(ctx context.Context, digest string) error {
+			err := l.opts.Fetcher.fetchFrom(ctx, digest, func(string) []Source { return []Source{u} }, slots, progress)
+			if err != nil && ctx.Err() == nil {
+				fail(err) // Podman would retry until the pull counts as stalled
+			}
+			l.opts.Store.markShared(digest)
+			return err
+		},
+	}
 	ref := r.Tagged() + "@" + r.Digest
 	image, err := l.load(ctx, ref, workload.LocalImage(ref), g, o, progress)
 	if err != nil {

@@ -104,7 +104,10 @@ func Open(o Options) (*Store, error) {
 		o.Now = time.Now
 	}
 	if o.Free == nil {
-		o.Free = func() (int64, error) { free, _, err := disk.Space(o.Dir); return free, err }
+		o.Free = func() (int64, error) {
+			free, _, err := disk.Space(o.Dir)
+			return free, err
+		}
 	}
 	pulls, err := openUnsyncedPulls(filepath.Join(o.Dir, pullsDir))
 	if err != nil {
@@ -288,7 +291,8 @@ func (s *Store) evict(need int64, push bool) bool {
 }
 
 func (s *Store) evictOne(push bool) bool {
-	oldest, dir := "", ""
+	oldest := ""
+	dir := ""
 	var at time.Time
 	now := s.opts.Now()
 	for d, set := range map[string]map[string]*blob{partsDir: s.parts, blobsDir: s.blobs} {
@@ -297,7 +301,9 @@ func (s *Store) evictOne(push bool) bool {
 				continue
 			}
 			if oldest == "" || b.used.Before(at) {
-				oldest, dir, at = digest, d, b.used
+				oldest = digest
+				dir = d
+				at = b.used
 			}
 		}
 	}
@@ -407,7 +413,8 @@ func (s *Store) begin(digest string, offset, size int64) (done bool, have int64,
 		part = &blob{}
 	}
 	if part.size != offset {
-		return false, part.size, fmt.Errorf("write blob %s: %w: expected %d, got %d", Short(digest), ErrOffset, part.size, offset)
+		return false, part.size, fmt.Errorf("write blob %s: %w: expected %d, got %d",
+			Short(digest), ErrOffset, part.size, offset)
 	}
 	s.writing[digest] = true // so that makeRoom does not evict it
 	if err := s.makeRoom(digest, size, size-part.size); err != nil {
@@ -428,7 +435,8 @@ func (s *Store) begin(digest string, offset, size int64) (done bool, have int64,
 func (s *Store) makeRoom(digest string, size, need int64) error {
 	push := s.held[digest] == 0
 	if !s.evict(need, push) && push {
-		return fmt.Errorf("write blob %s of %d MiB: %w: %d of %d MiB are used by required images", Short(digest), size>>20, ErrFull, s.used()>>20, s.opts.Limit>>20)
+		return fmt.Errorf("write blob %s of %d MiB: %w: %d of %d MiB are used by required images",
+			Short(digest), size>>20, ErrFull, s.used()>>20, s.opts.Limit>>20)
 	}
 	for {
 		free, err := s.opts.Free()
@@ -436,7 +444,8 @@ func (s *Store) makeRoom(digest string, size, need int64) error {
 			return err
 		}
 		if !s.evictOne(push) {
-			return fmt.Errorf("write blob %s of %d MiB: %w: %d MiB are free on the disk, and %d MiB must stay free", Short(digest), size>>20, ErrFull, free>>20, int64(reserve)>>20)
+			return fmt.Errorf("write blob %s of %d MiB: %w: %d MiB are free on the disk, and %d MiB must stay free",
+				Short(digest), size>>20, ErrFull, free>>20, int64(reserve)>>20)
 		}
 	}
 }
@@ -549,7 +558,8 @@ func (w *partWriter) copyFrom(r io.Reader, size int64) error {
 				return err
 			}
 			if free < reserve {
-				return fmt.Errorf("%w: %d MiB are free on the disk, and %d MiB must stay free", ErrFull, free>>20, int64(reserve)>>20)
+				return fmt.Errorf("%w: %d MiB are free on the disk, and %d MiB must stay free",
+					ErrFull, free>>20, int64(reserve)>>20)
 			}
 		}
 	}
@@ -596,7 +606,8 @@ func (s *Store) Read(digest string, most int64) ([]byte, error) {
 	}
 	defer func() { _ = f.Close() }() // read-only
 	if size > most {
-		return nil, fmt.Errorf("blob %s is too large for a manifest (%d bytes): the limit is %d", Short(digest), size, most)
+		return nil, fmt.Errorf("blob %s is too large for a manifest (%d bytes): the limit is %d",
+			Short(digest), size, most)
 	}
 	return io.ReadAll(f)
 }

@@ -92,7 +92,8 @@ func (l *Local) Unsynced() bool {
 	return u.due
 }
 
-// Sync flushes Podman's storage to disk. Images that were pulled before the call then need no verification after a restart.
+// Sync flushes Podman's storage to disk. Images that were pulled before the call then need no verification
+// after a restart.
 func (l *Local) Sync(ctx context.Context) error {
 	u := l.opts.Store.pulls
 	finished := map[string]pullMarker{}

@@ -141,7 +141,11 @@ func (u *unpacker) each(do func(name string, r io.Reader) error) error {
 // they are read as Docker archives, which preserves the image names.
 func (u *unpacker) kind() (read func() ([]Image, error), err error) {
 	has := map[string]bool{}
-	if err := u.each(func(name string, _ io.Reader) error { has[name] = true; return nil }); err != nil {
+	recordName := func(name string, _ io.Reader) error {
+		has[name] = true
+		return nil
+	}
+	if err := u.each(recordName); err != nil {
 		return nil, err
 	}
 	switch {
@@ -170,7 +174,10 @@ func (u *unpacker) write(fill func(io.Writer) error) (b Blob, err error) {
 }
 
 func (u *unpacker) writeBytes(text []byte) (Blob, error) {
-	return u.write(func(w io.Writer) error { _, err := w.Write(text); return err })
+	return u.write(func(w io.Writer) error {
+		_, err := w.Write(text)
+		return err
+	})
 }
 
 // docker reads the output of `docker save` or `podman save`. It compresses the layers deterministically, so the same
@@ -228,7 +235,8 @@ func (u *unpacker) pack(image v1.Image, known map[v1.Hash]Blob) (out Image, err 
 		return out, err
 	}
 	if len(layers) != len(config.RootFS.DiffIDs) {
-		return out, fmt.Errorf("the image has %d layers, but its configuration lists %d", len(layers), len(config.RootFS.DiffIDs))
+		return out, fmt.Errorf("the image has %d layers, but its configuration lists %d",
+			len(layers), len(config.RootFS.DiffIDs))
 	}
 	for n, l := range layers {
 		id := config.RootFS.DiffIDs[n]
@@ -296,7 +304,10 @@ func (u *unpacker) oci() ([]Image, error) {
 		if !ok {
 			return nil
 		}
-		b, err := u.write(func(w io.Writer) error { _, err := io.Copy(w, r); return err })
+		b, err := u.write(func(w io.Writer) error {
+			_, err := io.Copy(w, r)
+			return err
+		})
 		if err != nil {
 			return err
 		}

@@ -88,7 +88,8 @@ func blobError(err error) error {
 		return api.Conflictf("%w", err)
 	case errors.Is(err, images.ErrFull):
 		return (&api.Error{Kind: api.KindTooLarge, Message: err.Error(), Err: err}).
-			WithHint("run `piccolo image prune` to remove unused images, or `podman image prune --all` to free disk space")
+			WithHint("run `piccolo image prune` to remove unused images, " +
+				"or `podman image prune --all` to free disk space")
 	}
 	return err
 }
@@ -100,7 +101,11 @@ func (k *Images) Holders(ctx context.Context, i workload.Image, deep bool) []str
 	if i.Registry != "" {
 		return nil
 	}
-	if !slices.ContainsFunc(i.Blobs, func(b workload.Blob) bool { _, ok := k.store.Size(b.Digest); return !ok }) {
+	isMissing := func(b workload.Blob) bool {
+		_, ok := k.store.Size(b.Digest)
+		return !ok
+	}
+	if !slices.ContainsFunc(i.Blobs, isMissing) {
 		out = append(out, k.opts.Self.Name)
 	}
 	if !deep {
@@ -134,8 +139,9 @@ func (k *Images) Holders(ctx context.Context, i workload.Image, deep bool) []str
 var _ api.Blobs = (*Images)(nil)
 
 const (
-	// serverConnections and serverPerIP limit a sub's concurrent connections, in total and per IP address. Masters direct
-	// three nodes to each sub. Each needs two connections for every layer that it follows; excess connections are closed.
+	// serverConnections and serverPerIP limit a sub's concurrent connections, in total and per IP address.
+	// Masters direct three nodes to each sub. Each needs two connections for every layer that it follows;
+	// excess connections are closed.
 	serverConnections = 32
 	serverPerIP       = 8
 	// serverRetry is the delay before retrying a port that could not be opened.
@@ -183,7 +189,8 @@ func (d *blobServer) open() int {
 	}
 	if err := d.serve(); err != nil {
 		d.failed = time.Now()
-		d.k.opts.Logger.Warn("cannot serve the console or share images; neighbors will fetch images from a master", "port", d.k.opts.Port, "error", err)
+		d.k.opts.Logger.Warn("cannot serve the console or share images; neighbors will fetch images from a master",
+			"port", d.k.opts.Port, "error", err)
 		return 0
 	}
 	return d.k.opts.Port
@@ -214,7 +221,8 @@ func (d *blobServer) serve() error {
 	}
 	ctx, cancel := context.WithCancel(d.ctx)
 	closed := make(chan struct{})
-	d.cancel, d.closed = cancel, closed
+	d.cancel = cancel
+	d.closed = closed
 	go func() {
 		defer close(closed)
 		if err := server.Run(ctx); err != nil {
@@ -255,7 +263,8 @@ func (d *blobServer) shut() {
 	if d.cancel != nil {
 		d.cancel()
 		<-d.closed
-		d.cancel, d.closed = nil, nil
+		d.cancel = nil
+		d.closed = nil
 	}
 }
 

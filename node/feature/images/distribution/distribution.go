@@ -29,8 +29,8 @@ const (
 	// unused cached blob.
 	unusedImages = 24 * time.Hour
 	unusedBlobs  = 24 * time.Hour
-	// crowdedImages replaces unusedImages while Podman's storage has less free space than lowSpace or a fifth of its size.
-	// It is long enough for a failed rollout to be rolled back.
+	// crowdedImages replaces unusedImages while Podman's storage has less free space than lowSpace or a fifth of its
+	// size. It is long enough for a failed rollout to be rolled back.
 	crowdedImages = 10 * time.Minute
 	lowSpace      = 2 << 30
 	// fetchAgain is the delay before a master retries fetching missing blobs.
@@ -123,7 +123,9 @@ func (e Engine) Image(ctx context.Context, ref string) (podman.Image, error) {
 }
 
 // Pull fetches an image from the cluster or from its registry.
-func (e Engine) Pull(ctx context.Context, ref string, o podman.PullOptions, progress func(string)) (podman.Image, error) {
+func (e Engine) Pull(
+	ctx context.Context, ref string, o podman.PullOptions, progress func(string),
+) (podman.Image, error) {
 	return e.local.Pull(ctx, ref, o, progress)
 }
 
@@ -152,7 +154,8 @@ func New(o Options) (*Images, error) {
 	o.Origin.Login = k.login
 	k.local = images.NewLocal(images.LocalOptions{
 		Sharing: k.sharing, Origin: o.Origin, Export: k.export,
-		Flush:      func(ctx context.Context) error { return machine.Settle(ctx, o.PodmanRoot, "/etc/containers") }, // which holds the networks
+		// /etc/containers holds the networks.
+		Flush:      func(ctx context.Context) error { return machine.Settle(ctx, o.PodmanRoot, "/etc/containers") },
 		Engine:     o.Engine,
 		Store:      k.store,
 		Fetcher:    k.fetch,
@@ -199,7 +202,9 @@ func (k *Images) Apply(p workload.Plan) {
 	k.known = true
 	close(k.applied)
 	k.applied = make(chan struct{})
-	k.portClaimed = slices.ContainsFunc(p.Instances, func(i workload.Instance) bool { return mayListen(i.Spec, k.opts.Port) })
+	k.portClaimed = slices.ContainsFunc(p.Instances, func(i workload.Instance) bool {
+		return mayListen(i.Spec, k.opts.Port)
+	})
 	k.mu.Unlock()
 	k.Wake()
 }
@@ -347,7 +352,8 @@ func (k *Images) tidy(ctx context.Context) (next time.Time) {
 	sooner(k.store.Sweep(unusedBlobs))
 	k.blobs.tidy()
 	k.mu.Lock()
-	refs, known := k.refs, k.known
+	refs := k.refs
+	known := k.known
 	k.mu.Unlock()
 	if known {
 		sooner(k.prune(ctx, refs, imageGrace(disk.Space(k.opts.PodmanRoot))))
@@ -362,8 +368,8 @@ type pruning struct {
 	due   time.Time
 }
 
-// prune removes unused images from Podman and returns when it is next due. Until then it does nothing unless its arguments
-// change, because a deploy changes the plan of every node, and listing images starts Podman's service.
+// prune removes unused images from Podman and returns when it is next due. Until then it does nothing unless its
+// arguments change, because a deploy changes the plan of every node, and listing images starts Podman's service.
 func (k *Images) prune(ctx context.Context, refs []string, grace time.Duration) time.Time {
 	if last := k.pruned; slices.Equal(refs, last.refs) && grace == last.grace && time.Now().Before(last.due) {
 		return last.due

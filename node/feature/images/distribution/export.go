@@ -23,7 +23,10 @@ import (
 )
 
 // The names of the nodes' handlers.
-const hasImage, exportImage = "has-image", "export-image"
+const (
+	hasImage    = "has-image"
+	exportImage = "export-image"
+)
 
 // exportReserve is the space that an export leaves free, so that it does not cause DiskPressure.
 const exportReserve = 384 << 20

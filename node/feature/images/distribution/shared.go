@@ -29,8 +29,9 @@ func sharedImages(p workload.Plan) (refs []string) {
 	return refs
 }
 
-// sharing implements images.LocalOptions.Sharing. A shared layer is written to the disk once more, so an image is shared
-// only if another node needs it too and there is space. A sub does not share while a container may need its port.
+// sharing implements images.LocalOptions.Sharing. A shared layer is written to the disk once more, so
+// an image is shared only if another node needs it too and there is space. A sub does not share while
+// a container may need its port.
 func (k *Images) sharing(ref string) images.NearFunc {
 	k.mu.Lock()
 	shared := slices.Contains(k.shared, ref) && (k.master != nil || !k.portClaimed)

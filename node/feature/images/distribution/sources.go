@@ -36,7 +36,11 @@ func (k *Images) link(address, id string) (*client.HTTP, error) {
 	if c := k.links[key]; c != nil {
 		return c, nil
 	}
-	o := pki.ClientOptions{Source: k.opts.Source, Clock: k.opts.Clock, Doubting: k.opts.Self.Role == topology.RoleMaster}
+	o := pki.ClientOptions{
+		Source:   k.opts.Source,
+		Clock:    k.opts.Clock,
+		Doubting: k.opts.Self.Role == topology.RoleMaster,
+	}
 	config, err := pki.ClientTLS(o)
 	if id != "" {
 		config, err = pki.NeighbourTLS(o, id)
@@ -154,7 +158,8 @@ func (k *Images) masters() []imageSource {
 		out = append(out, imageSource{k: k, node: n, address: workload.HostPort(n.IP, n.APIPort)})
 	}
 	isNear := func(s imageSource) bool { return s.address == near }
-	if k.master == nil && near != "" && !slices.ContainsFunc(out, isNear) { // skipped on a master, which is attached to itself
+	// Skipped on a master, which is attached to itself.
+	if k.master == nil && near != "" && !slices.ContainsFunc(out, isNear) {
 		out = append(out, imageSource{k: k, address: near})
 	}
 	lean.SortStableFunc(out, func(a, b imageSource) int { return first(isNear(a), isNear(b)) })

@@ -66,7 +66,8 @@ func (k *Images) pullStandby(ctx context.Context) bool {
 	for ref, platform := range images {
 		err := k.pullInTurn(ctx, ref, podman.PullOptions{Policy: podman.PullMissing, Platform: platform})
 		if err != nil && ctx.Err() == nil {
-			k.opts.Logger.Warn("cannot pull the image of a service that may move to this node", "image", ref, "error", err)
+			k.opts.Logger.Warn("cannot pull the image of a service that may move to this node",
+				"image", ref, "error", err)
 			complete = false
 		}
 	}
