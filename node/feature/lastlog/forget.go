@@ -30,7 +30,8 @@ const (
 	forgetAgain = 10 * time.Second
 )
 
-// forgetter is the leader's loop that deletes the output of removed apps, which a new app of the same name must not read.
+// forgetter is the leader's loop that deletes the output of removed apps, which a new app of the same
+// name must not read.
 type forgetter struct {
 	h    *feature.Host
 	term store.Term
@@ -65,7 +66,8 @@ func (f *forgetter) step(ctx context.Context, w records.Writer) (again time.Dura
 		} else if asked {
 			continue
 		}
-		if n.Lost() || n.Status == topology.StatusPending || topology.Understood([]topology.Node{n}, forgetFormat, "") != nil {
+		unreachable := n.Lost() || n.Status == topology.StatusPending
+		if unreachable || topology.Understood([]topology.Node{n}, forgetFormat, "") != nil {
 			continue
 		}
 		a := feature.Ask[[]string](ctx, f.h, []topology.Node{n}, forgetName, owed)[0]
@@ -106,8 +108,9 @@ func (f *forgetter) removed() (names []string) {
 	return names
 }
 
-// forget deletes the output of the apps that a request lists, and discards that of their remaining containers. It answers
-// with the apps that are left. The request does not list what to keep, because it may arrive after another deploy.
+// forget deletes the output of the apps that a request lists, and discards that of their remaining containers.
+// It answers with the apps that are left. The request does not list what to keep, because it may arrive after
+// another deploy.
 func (m *memory) forget(_ context.Context, request json.RawMessage, s io.ReadWriter) error {
 	var removed []string
 	if err := json.Unmarshal(request, &removed); err != nil {

@@ -44,23 +44,29 @@ func Serve(h *feature.Host) {
 		}
 		return func(string) any { return part }
 	})
-	op.Handle(h.Router, Read, func(ctx context.Context, _ auth.Principal, q PreviousLogQuery) ([]workload.LogLine, error) {
-		nodes := slices.DeleteFunc(h.Cluster.Nodes(), func(n topology.Node) bool { return n.Status == topology.StatusPending })
+	readPrevious := func(ctx context.Context, _ auth.Principal, q PreviousLogQuery) ([]workload.LogLine, error) {
+		nodes := slices.DeleteFunc(h.Cluster.Nodes(), func(n topology.Node) bool {
+			return n.Status == topology.StatusPending
+		})
 		var lines []workload.LogLine
 		for _, a := range feature.Ask[[]workload.LogLine](ctx, h, nodes, name, q) {
 			if a.Err != nil {
-				a.Value = []workload.LogLine{{Time: h.Now(), Stream: workload.FromPiccolo, Text: api.Classify(a.Err).Message}}
+				text := api.Classify(a.Err).Message
+				a.Value = []workload.LogLine{{Time: h.Now(), Stream: workload.FromPiccolo, Text: text}}
 			}
 			for _, l := range a.Value {
-				l.Node, l.NodeName = a.Node.ID, a.Node.Name
+				l.Node = a.Node.ID
+				l.NodeName = a.Node.Name
 				lines = append(lines, l)
 			}
 		}
 		if len(lines) == 0 {
-			return nil, api.NotFoundf("no node has output of a replaced container of %.80q", strings.TrimSuffix(q.App+"/"+q.Service, "/")).
+			return nil, api.NotFoundf("no node has output of a replaced container of %.80q",
+				strings.TrimSuffix(q.App+"/"+q.Service, "/")).
 				WithHint("omit --previous to read the current containers, including their earlier runs")
 		}
 		lean.SortStableFunc(lines, func(a, b workload.LogLine) int { return a.Time.Compare(b.Time) })
 		return lines, nil
-	})
+	}
+	op.Handle(h.Router, Read, readPrevious)
 }

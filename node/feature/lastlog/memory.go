@@ -146,7 +146,9 @@ func (m *memory) recordCrash(c podman.Container) {
 	if m.Stopping != nil && m.Stopping() { // the shutdown must not displace an earlier crash
 		return
 	}
-	file, text, err := lastOutput(c, func(deliver func(podman.LogLine) error) error { return m.logs.Tail(c, maxLines, deliver) })
+	file, text, err := lastOutput(c, func(deliver func(podman.LogLine) error) error {
+		return m.logs.Tail(c, maxLines, deliver)
+	})
 	if err != nil || text == "" {
 		return
 	}
@@ -184,7 +186,8 @@ func (f *files) saveDurably(file, text string) error {
 	if err := f.makeRoom(file); err != nil {
 		return err
 	}
-	if err := renameio.WriteFile(filepath.Join(f.dir, file), []byte(text), 0o600, renameio.WithTempDir(f.dir)); err != nil {
+	path := filepath.Join(f.dir, file)
+	if err := renameio.WriteFile(path, []byte(text), 0o600, renameio.WithTempDir(f.dir)); err != nil {
 		return err
 	}
 	return disk.SyncDir(f.dir)

@@ -91,8 +91,14 @@ func (f *files) keep(ctx context.Context, engine *podman.Engine, c podman.Contai
 }
 
 // lastOutput returns the name of a container's file, and its content for the lines that read delivers.
-func lastOutput(c podman.Container, read func(deliver func(podman.LogLine) error) error) (file, text string, err error) {
-	line := workload.LogLine{Container: c.Name, App: c.Labels[workload.LabelApp], Service: c.Labels[workload.LabelService]}
+func lastOutput(
+	c podman.Container, read func(deliver func(podman.LogLine) error) error,
+) (file, text string, err error) {
+	line := workload.LogLine{
+		Container: c.Name,
+		App:       c.Labels[workload.LabelApp],
+		Service:   c.Labels[workload.LabelService],
+	}
 	line.Slot, _ = strconv.Atoi(c.Labels[workload.LabelSlot]) // 0 for a global service
 	err = read(func(l podman.LogLine) error {
 		line.Time = l.Time
