@@ -98,7 +98,11 @@ func (c *checker) subjects() (subjects []subject) {
 			}
 			if ports := publishedPorts(app, i.Service); len(ports) > 0 {
 				subjects = append(subjects, subject{
-					run:              run{container: i.Container, started: i.StartedAt.UnixNano(), revision: app.Revision},
+					run: run{
+						container: i.Container,
+						started:   i.StartedAt.UnixNano(),
+						revision:  app.Revision,
+					},
 					app:              i.App,
 					service:          i.Service,
 					node:             i.Node,

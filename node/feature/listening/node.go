@@ -65,7 +65,11 @@ func readSockets(dir string) (sockets, error) {
 
 // addTable adds the listening sockets of one table. The kernel lists them first, so connections are not read.
 func (s *sockets) addTable(path string) error {
-	const addressColumn, stateColumn, stateListen = 1, 3, "0A"
+	const (
+		addressColumn = 1
+		stateColumn   = 3
+		stateListen   = "0A"
+	)
 	f, err := os.Open(path)
 	if err != nil {
 		return err
