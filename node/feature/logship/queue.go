@@ -83,7 +83,13 @@ type queue struct {
 }
 
 func newQueue(s *Shipper, t topology.LogTarget, stop context.CancelFunc) *queue {
-	return &queue{Shipper: s, target: t, stop: stop, room: semaphore.NewWeighted(queueBytes), filled: make(chan struct{}, 1)}
+	return &queue{
+		Shipper: s,
+		target:  t,
+		stop:    stop,
+		room:    semaphore.NewWeighted(queueBytes),
+		filled:  make(chan struct{}, 1),
+	}
 }
 
 func (q *queue) tryPut(l line) bool {
@@ -170,7 +176,8 @@ func (q *queue) deliver(ctx context.Context, lines []line) bool {
 			}
 			continue
 		case q.orphaned.Load() && time.Since(q.failingSince) >= q.abandon:
-			q.opts.Logger.Warn("dropping log lines of removed containers", "target", q.target.String(), "lines", len(lines), "error", err)
+			q.opts.Logger.Warn("dropping log lines of removed containers",
+				"target", q.target.String(), "lines", len(lines), "error", err)
 			return true
 		case pause == retryMin:
 			q.opts.Logger.Warn("cannot send logs, retrying", "target", q.target.String(), "error", err)
@@ -197,7 +204,8 @@ func rejected(lines []line, why error) (gaps []line) {
 		}
 	}
 	for i, l := range gaps {
-		gaps[i].record = gapRecord(fmt.Sprintf("up to %d lines starting at %s are missing: %v", counts[l.at.Source.Container], l.record.Time.UTC().Format(time.RFC3339), why))
+		gaps[i].record = gapRecord(fmt.Sprintf("up to %d lines starting at %s are missing: %v",
+			counts[l.at.Source.Container], l.record.Time.UTC().Format(time.RFC3339), why))
 	}
 	return gaps
 }

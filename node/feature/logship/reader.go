@@ -114,7 +114,8 @@ func (r *reader) read(ctx context.Context) error {
 		default:
 			// A cursor with zero lines prevents reporting the gap twice.
 			at := cursor{Source: from.Source, Second: second}
-			if err := r.put(ctx, line{at: at, record: r.gap("the container's log was truncated before they could be sent")}); err != nil {
+			gap := r.gap("the container's log was truncated before they could be sent")
+			if err := r.put(ctx, line{at: at, record: gap}); err != nil {
 				return err
 			}
 		}

@@ -86,8 +86,13 @@ type Shipper struct {
 // New returns a Shipper. Call Run to start it.
 func New(o Options) *Shipper {
 	return &Shipper{
-		opts: o, changed: make(chan struct{}, 1), moved: make(chan struct{}, 1), block: blockTimeout, abandon: abandonAfter,
-		cursors: map[string]cursor{}, failing: map[topology.LogTarget]string{},
+		opts:    o,
+		changed: make(chan struct{}, 1),
+		moved:   make(chan struct{}, 1),
+		block:   blockTimeout,
+		abandon: abandonAfter,
+		cursors: map[string]cursor{},
+		failing: map[topology.LogTarget]string{},
 	}
 }
 
@@ -213,7 +218,10 @@ func (w *work) reconcile(ctx context.Context, sources []Source) {
 		}
 		w.readers[id].see(Run{removed: true})
 	}
-	maps.DeleteFunc(w.readers, func(id string, _ *reader) bool { _, ok := w.cursors[id]; return !ok })
+	maps.DeleteFunc(w.readers, func(id string, _ *reader) bool {
+		_, ok := w.cursors[id]
+		return !ok
+	})
 	for target, q := range w.queues {
 		q.orphaned.Store(!slices.ContainsFunc(sources, func(s Source) bool { return s.Target == target }))
 		if !used[target] {

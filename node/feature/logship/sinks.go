@@ -84,7 +84,8 @@ func newLoki(u url.URL, credential string, config *tls.Config) loki {
 	case credential == "":
 		tenant = "piccolo"
 	}
-	return loki{u.String(), credential, tenant, &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config}}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config}
+	return loki{url: u.String(), credential: credential, tenant: tenant, transport: transport}
 }
 
 func (l loki) close() { l.transport.CloseIdleConnections() }
@@ -152,7 +153,9 @@ func (l loki) send(ctx context.Context, cluster, node string, lines []line) erro
 // configuration error, such as http:// on a TLS port or a label limit, and is retried until that is fixed.
 func aboutLines(answer string) bool {
 	reasons := []string{"timestamp too old", "timestamp too new", "too far behind", "out of order", "max entry size"}
-	return slices.ContainsFunc(reasons, func(reason string) bool { return strings.Contains(strings.ToLower(answer), reason) })
+	return slices.ContainsFunc(reasons, func(reason string) bool {
+		return strings.Contains(strings.ToLower(answer), reason)
+	})
 }
 
 // quote formats a response body as one line and redacts the credential, which a proxy may echo.

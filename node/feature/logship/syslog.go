@@ -38,7 +38,8 @@ const (
 
 func dialSyslog(ctx context.Context, u *url.URL, config *tls.Config) (sink, error) {
 	began := time.Now()
-	conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "6514")))
+	address := net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "6514"))
+	conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +80,8 @@ func (s syslog) send(ctx context.Context, _, node string, lines []line) error {
 		priority := cmp.Or(map[string]int{string(podman.StreamErr): 11, workload.FromPiccolo: 12}[l.record.Stream], 14)
 		src := l.at.Source
 		head := fmt.Sprintf("<%d>1 %s %s %.48s %s %s - ",
-			priority, l.record.Time.UTC().Format("2006-01-02T15:04:05.000000Z"), cmp.Or(node, "-"), src.App+"/"+src.Service, cmp.Or(src.Slot, "-"), l.record.Stream)
+			priority, l.record.Time.UTC().Format("2006-01-02T15:04:05.000000Z"),
+			cmp.Or(node, "-"), src.App+"/"+src.Service, cmp.Or(src.Slot, "-"), l.record.Stream)
 		for _, part := range split(l.record.Text, maxSyslogMessage-len(head)) {
 			fmt.Fprintf(&text, "%d %s%s", len(head)+len(part), head, part)
 		}
