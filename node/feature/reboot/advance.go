@@ -72,14 +72,15 @@ func (r Reboot) current() *RebootStep {
 type facts struct {
 	nodes []topology.Node
 	apps  []workload.AppStatus
-	// volumes has the protected volumes of deployed apps, and unreached the IDs of the masters that are disconnected from
-	// the store.
+	// volumes has the protected volumes of deployed apps, and unreached the IDs of the masters that are disconnected
+	// from the store.
 	volumes   []volume.VolumeCopy
 	unreached []string
 	upgrading bool
 	epoch     uint64
 
-	// The other fields describe the current step: the time in its state, the status of its drain, and its node's answer.
+	// The other fields describe the current step: the time in its state, the status of its drain, and
+	// its node's answer.
 	waited  time.Duration
 	drain   placement.DrainStatus
 	boot    string
@@ -98,7 +99,9 @@ func (f facts) plan(nodes []topology.Node, leader string) Reboot {
 	rank := func(n topology.Node) int {
 		return slices.Index([]bool{n.Role != topology.RoleMaster, n.ID != leader, true}, true)
 	}
-	lean.SortFunc(nodes, func(a, b topology.Node) int { return cmp.Or(rank(a)-rank(b), strings.Compare(a.Name, b.Name)) })
+	lean.SortFunc(nodes, func(a, b topology.Node) int {
+		return cmp.Or(rank(a)-rank(b), strings.Compare(a.Name, b.Name))
+	})
 	r := Reboot{Unready: f.unready(nil), Epoch: f.epoch}
 	for _, n := range nodes {
 		r.Steps = append(r.Steps, RebootStep{Node: n.ID, Name: n.Name, State: stateWaiting})
@@ -117,22 +120,28 @@ func (f facts) advance(r *Reboot) (signal topology.Signal) {
 	next, why := f.next(*r, *s, n)
 	switch {
 	case n.ID == "" || n.Status == topology.StatusTerminating:
-		next, why = stateFailed, "the node has left the cluster"
+		next = stateFailed
+		why = "the node has left the cluster"
 	case r.Epoch != f.epoch:
-		next, why = stateFailed, "the masters were restored or recovered"
+		next = stateFailed
+		why = "the masters were restored or recovered"
 	case r.Canceled && (s.State == stateWaiting || s.State == stateDraining):
-		next, why = stateFailed, "canceled"
+		next = stateFailed
+		why = "canceled"
 	case s.State == stateDraining && !maintained:
-		next, why = stateFailed, "the node was resumed before it was drained"
+		next = stateFailed
+		why = "the node was resumed before it was drained"
 	case why != "" && r.Canceled && s.State == stateStarting:
-		next, why = stateDone, ""
+		next = stateDone
+		why = ""
 	case why != "" && f.waited >= stateTimeout+f.jobTimeout:
 		next = stateFailed
 		why = fmt.Sprintf("timed out after %.0f minutes: %s", (stateTimeout + f.jobTimeout).Minutes(), why)
 	case why != "":
 		next = s.State
 	}
-	s.State, s.Message = next, why
+	s.State = next
+	s.Message = why
 	switch {
 	case next == stateDraining && !maintained:
 		s.Drained = true
@@ -157,7 +166,8 @@ func (f facts) next(r Reboot, s RebootStep, n topology.Node) (state, why string)
 	case stateWaiting:
 		return stateDraining, cmp.Or(lost, f.missing(), f.unsettled(r.Unready), f.job)
 	case stateDraining:
-		// Any service may need one that has stopped with the node, so waiting for readiness would only prolong the outage.
+		// Any service may need one that has stopped with the node, so waiting for readiness would only
+		// prolong the outage.
 		return stateRebooting, cmp.Or(lost, f.missing(), f.undrained(n), f.unprotected())
 	case stateRebooting:
 		switch {
@@ -171,7 +181,8 @@ func (f facts) next(r Reboot, s RebootStep, n topology.Node) (state, why string)
 	if len(n.Reasons) > 0 {
 		return stateDone, "the node is not ready: " + n.Reasons.String()
 	}
-	if n.Status == topology.StatusMaintenance { // a user's choice, so the instances that are bound to the node stay stopped
+	// A user's choice, so the instances that are bound to the node stay stopped.
+	if n.Status == topology.StatusMaintenance {
 		return stateDone, f.missing()
 	}
 	return stateDone, cmp.Or(f.missing(), f.unsettled(r.Unready))
@@ -197,7 +208,8 @@ func (f facts) missing() string {
 func (f facts) unready(except []string) (out []string) {
 	for _, a := range f.apps {
 		for _, s := range a.Services {
-			if ref := a.Name + "/" + s.Name; a.State != workload.AppStopped && s.Good < s.Wanted && !slices.Contains(except, ref) {
+			ref := a.Name + "/" + s.Name
+			if a.State != workload.AppStopped && s.Good < s.Wanted && !slices.Contains(except, ref) {
 				out = append(out, ref)
 			}
 		}

@@ -25,7 +25,8 @@ type arguments struct {
 func Commands() []op.Command {
 	return []op.Command{{
 		Path: "node reboot", Args: "[NODE]", Usage: "drain and reboot nodes, one at a time",
-		Help: "Drains a node, reboots it, and waits until it and the apps are ready before it continues with the next one. " +
+		Help: "Drains a node, reboots it, " +
+			"and waits until it and the apps are ready before it continues with the next one. " +
 			"The masters continue if this command is interrupted. Without arguments, it follows the latest reboot.",
 		Examples: []string{"piccolo node reboot board-2", "piccolo node reboot --all --yes"},
 		Action:   op.Custom(run),
@@ -42,7 +43,8 @@ func run(ctx context.Context, c op.Doer, a arguments) (op.Output, error) {
 	case a.DryRun:
 		return preview(ctx, c, q)
 	case starts:
-		question := "Reboot " + cmp.Or(a.Node, "all nodes") + "? Instances that cannot move stop until their node returns."
+		question := "Reboot " + cmp.Or(a.Node, "all nodes") +
+			"? Instances that cannot move stop until their node returns."
 		if err = Start.Check(q); err == nil {
 			WarnOfEmptyVolumes(ctx, c, q)
 			err = op.TerminalOf(ctx).Confirm(question)
@@ -72,7 +74,11 @@ func preview(ctx context.Context, c op.Doer, q RebootRequest) (op.Output, error)
 		return op.Output{}, err
 	}
 	byNode := map[string]any{}
-	out := op.Output{Value: byNode, Text: "Nothing would move or stop.", Columns: []string{"NODE", "CHANGE", "INSTANCE", "TO", "REASON"}}
+	out := op.Output{
+		Value:   byNode,
+		Text:    "Nothing would move or stop.",
+		Columns: []string{"NODE", "CHANGE", "INSTANCE", "TO", "REASON"},
+	}
 	for _, node := range nodes {
 		steps, err := api.GetNodeDrain.Call(ctx, c, node)
 		if err != nil {
@@ -98,15 +104,16 @@ func selectedNames(ctx context.Context, c op.Doer, q RebootRequest) (names []str
 	return names, err
 }
 
-// WarnOfEmptyVolumes names the instances that a reboot moves away from their anonymous volumes. It ignores errors, which
-// the request itself reports.
+// WarnOfEmptyVolumes names the instances that a reboot moves away from their anonymous volumes. It ignores errors,
+// which the request itself reports.
 func WarnOfEmptyVolumes(ctx context.Context, c op.Doer, q RebootRequest) {
 	nodes, _ := selectedNames(ctx, c, q)
 	for _, node := range nodes {
 		steps, _ := api.GetNodeDrain.Call(ctx, c, node)
 		for _, s := range steps {
 			if s.Action == placement.DrainMoves && s.Why != "" {
-				op.TerminalOf(ctx).Note(fmt.Sprintf("Warning: %s/%s moves to %s: %s.", s.App, s.Service, s.ToName, s.Why))
+				op.TerminalOf(ctx).Note(fmt.Sprintf("Warning: %s/%s moves to %s: %s.",
+					s.App, s.Service, s.ToName, s.Why))
 			}
 		}
 	}
@@ -132,7 +139,8 @@ func Follow(ctx context.Context, c op.Doer, r Reboot) (op.Output, error) {
 		case err == nil:
 			r = now
 			lastResponse = time.Now()
-		case ctx.Err() == nil && (api.Classify(err).Kind != api.KindUnavailable || time.Since(lastResponse) > stateTimeout):
+		case ctx.Err() == nil &&
+			(api.Classify(err).Kind != api.KindUnavailable || time.Since(lastResponse) > stateTimeout):
 			return op.Output{}, fmt.Errorf("cannot follow the reboot: %w", err)
 		}
 	}
@@ -140,7 +148,8 @@ func Follow(ctx context.Context, c op.Doer, r Reboot) (op.Output, error) {
 	for i, s := range r.Steps {
 		names = append(names, s.Name)
 		if s.State == stateFailed {
-			return op.Output{}, api.Conflictf("the reboot stopped at %s, after %d of %d nodes: %s", s.Name, i, len(r.Steps), s.Message).
+			return op.Output{}, api.Conflictf("the reboot stopped at %s, after %d of %d nodes: %s",
+				s.Name, i, len(r.Steps), s.Message).
 				WithHint("run `piccolo status` for advice")
 		}
 	}

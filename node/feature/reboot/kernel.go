@@ -9,12 +9,12 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// kernelFile matches the version and the flavor in names such as vmlinuz-6.1.0-rpi7-rpi-v8, vmlinuz-6.12.25+rpt-rpi-2712
-// and vmlinuz-6.12.43+deb13-arm64.
+// kernelFile matches the version and the flavor in names such as vmlinuz-6.1.0-rpi7-rpi-v8,
+// vmlinuz-6.12.25+rpt-rpi-2712 and vmlinuz-6.12.43+deb13-arm64.
 var kernelFile = lean.Regexp(`^vmlinuz-([0-9.]+(?:(?:-|-rpi|\+deb)[0-9.]+)*)(.*)$`)
 
-// newerKernel returns the latest release in dir with the flavor of the running one. It returns "" if that is the running
-// release, or if dir lacks the running kernel.
+// newerKernel returns the latest release in dir with the flavor of the running one. It returns "" if that is the
+// running release, or if dir lacks the running kernel.
 func newerKernel(dir, release string) string {
 	latest, flavor := parseKernel("vmlinuz-" + release)
 	files, _ := os.ReadDir(dir) // a system container has no kernels

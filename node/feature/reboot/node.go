@@ -22,14 +22,15 @@ const (
 	requiredInterval = 5 * time.Minute
 )
 
-// attempt is the last reboot that was requested of the node while it had a newer kernel. The node keeps it in its cache.
+// attempt is the last reboot that was requested of the node while it had a newer kernel. The node
+// keeps it in its cache.
 type attempt struct {
 	Boot   string `json:"boot"`
 	Kernel string `json:"kernel"`
 }
 
-// need returns the node's part of the report: true if it needs a reboot, the release of a newer kernel that it has already
-// failed to boot, or nil. Older masters ignore a release.
+// need returns the node's part of the report: true if it needs a reboot, the release of a newer kernel that it has
+// already failed to boot, or nil. Older masters ignore a release.
 func need(flagged bool, kernel, boot string, last attempt) any {
 	switch {
 	case flagged, kernel != "" && (kernel != last.Kernel || boot == last.Boot):

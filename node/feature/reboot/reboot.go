@@ -28,8 +28,8 @@ import (
 const (
 	// name identifies the record, the nodes' handler and their part of the report.
 	name = "reboot"
-	// askTime limits a call to a node. pollInterval is the interval between the leader's passes during a reboot, because
-	// no event signals that a store member has reconnected.
+	// askTime limits a call to a node. pollInterval is the interval between the leader's passes during a reboot,
+	// because no event signals that a store member has reconnected.
 	askTime      = 10 * time.Second
 	pollInterval = 2 * time.Second
 )
@@ -110,11 +110,14 @@ func (s *server) alerts() (out []workload.Alert) {
 		})
 	}
 	for _, n := range s.Cluster.Nodes() {
-		if kernel, unbooted := feature.Reported[string](s.Host, n.ID, name); unbooted && n.Status == topology.StatusReady {
+		kernel, unbooted := feature.Reported[string](s.Host, n.ID, name)
+		if unbooted && n.Status == topology.StatusReady {
 			out = append(out, workload.Alert{
 				Kind: "KernelNotBooted", Node: n.ID, Severity: workload.SeverityWarning,
-				Message: "a reboot did not start kernel " + topology.Shorten(kernel) + ", so the node is not rebooted for it again",
-				Hint:    "make the boot loader use that kernel and run `piccolo node reboot " + n.Name + "`, or uninstall that kernel",
+				Message: "a reboot did not start kernel " + topology.Shorten(kernel) +
+					", so the node is not rebooted for it again",
+				Hint: "make the boot loader use that kernel and run `piccolo node reboot " + n.Name +
+					"`, or uninstall that kernel",
 			})
 		}
 	}
@@ -123,7 +126,8 @@ func (s *server) alerts() (out []workload.Alert) {
 		out = append(out, workload.Alert{
 			Kind: "RebootFailed", Severity: workload.SeverityWarning,
 			Message: "scheduled reboots are suspended because the reboot of " + step.Name + " failed: " + step.Message,
-			Hint:    "fix the cause, then run `piccolo node reboot " + step.Name + "`; or remove the node if it does not return",
+			Hint: "fix the cause, " +
+				"then run `piccolo node reboot " + step.Name + "`; or remove the node if it does not return",
 		})
 	}
 	return out
@@ -143,7 +147,9 @@ func (s *server) start(ctx context.Context, _ auth.Principal, q RebootRequest) (
 }
 
 // begin replaces the last reboot with a new one.
-func (s *server) begin(ctx context.Context, w records.Writer, last store.Record[Reboot], q RebootRequest) (Reboot, error) {
+func (s *server) begin(
+	ctx context.Context, w records.Writer, last store.Record[Reboot], q RebootRequest,
+) (Reboot, error) {
 	if last.Value.current() != nil {
 		return Reboot{}, api.Conflictf("a reboot is already in progress").
 			WithHint("run `piccolo node reboot` to follow it, or `piccolo node reboot --cancel`")
@@ -184,7 +190,11 @@ func (s *server) cancel(ctx context.Context, _ auth.Principal, _ op.None) error 
 	if row, _ := s.reboots.Get(name); row.Value.current() == nil {
 		return api.NotFoundf("no reboot is in progress")
 	}
-	_, err := s.reboots.Update(ctx, records.Writer{}, name, func(r *Reboot) error { r.Canceled = true; return nil }, store.ForRemoval())
+	markCanceled := func(r *Reboot) error {
+		r.Canceled = true
+		return nil
+	}
+	_, err := s.reboots.Update(ctx, records.Writer{}, name, markCanceled, store.ForRemoval())
 	return err
 }
 
@@ -220,7 +230,9 @@ func (s *server) facts(ctx context.Context) (facts, error) {
 // mounted reports whether a service uses the volume. An unused disk does not move in a drain.
 func (s *server) mounted(v volume.VolumeCopy) bool {
 	return slices.ContainsFunc(s.Apps(), func(app workload.App) bool {
-		return app.Name == v.App && slices.ContainsFunc(app.Data(), func(d workload.Data) bool { return d.Name == v.Volume })
+		return app.Name == v.App && slices.ContainsFunc(app.Data(), func(d workload.Data) bool {
+			return d.Name == v.Volume
+		})
 	})
 }
 
@@ -229,7 +241,8 @@ func (s *server) mounted(v volume.VolumeCopy) bool {
 func (s *server) findJobs(ctx context.Context, f *facts, node string) {
 	for _, app := range s.Apps() {
 		here := func(i workload.InstanceStatus) bool { return i.Node == node }
-		if !slices.ContainsFunc(app.Services, workload.Service.IsJob) || !slices.ContainsFunc(s.Cluster.Instances(app.Name), here) {
+		hasJobs := slices.ContainsFunc(app.Services, workload.Service.IsJob)
+		if !hasJobs || !slices.ContainsFunc(s.Cluster.Instances(app.Name), here) {
 			continue
 		}
 		for _, service := range app.Services {
@@ -265,7 +278,8 @@ func (s *server) pass(ctx context.Context, w records.Writer, row store.Record[Re
 	step := r.current()
 	before := *step
 	if stage := fmt.Sprint(w.Term, r.ID, step.Node, step.State); stage != s.stage {
-		s.stage, s.since = stage, time.Now()
+		s.stage = stage
+		s.since = time.Now()
 	}
 	f, err := s.facts(ctx)
 	if err != nil {
@@ -275,7 +289,8 @@ func (s *server) pass(ctx context.Context, w records.Writer, row store.Record[Re
 	switch {
 	case step.State == stateWaiting:
 		s.findJobs(ctx, &f, step.Node)
-	case step.State == stateDraining && slices.ContainsFunc(f.nodes, func(n topology.Node) bool { return n.ID == step.Node }):
+	case step.State == stateDraining &&
+		slices.ContainsFunc(f.nodes, func(n topology.Node) bool { return n.ID == step.Node }):
 		f.drain, err = api.GetDrainStatus.Run(ctx, s.Router, auth.Admin(name), api.DrainQuery{Node: step.Node})
 	case step.State != stateRebooting:
 	case r.Epoch == f.epoch && f.missing() == "":

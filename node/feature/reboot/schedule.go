@@ -17,17 +17,19 @@ import (
 // failure returns the step whose failure suspends the schedule, or nil. The same update could break the next node too.
 func (r Reboot) failure(nodes []topology.Node) *RebootStep {
 	i := slices.IndexFunc(r.Steps, func(s RebootStep) bool { return s.State == stateFailed })
-	if i < 0 || r.Canceled || !slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.ID == r.Steps[i].Node }) {
+	isFailedNode := func(n topology.Node) bool { return n.ID == r.Steps[i].Node }
+	if i < 0 || r.Canceled || !slices.ContainsFunc(nodes, isFailedNode) {
 		return nil
 	}
 	return &r.Steps[i]
 }
 
-// windowOpen reports whether a scheduled time has passed within the rule's allowance, and no reboot has started since then.
-// It also returns when to ask again. now is zero while the date is unknown.
+// windowOpen reports whether a scheduled time has passed within the rule's allowance, and no reboot has started since
+// then. It also returns when to ask again. now is zero while the date is unknown.
 func windowOpen(r *rule.Rule, last Reboot, now time.Time) (bool, time.Duration) {
 	served := now.Add(-time.Duration(r.Late))
-	if last.StartedAt.After(served) && last.StartedAt.Before(now.Add(24*time.Hour)) { // a later date came from a wrong clock
+	// A later date came from a wrong clock.
+	if last.StartedAt.After(served) && last.StartedAt.Before(now.Add(24*time.Hour)) {
 		served = last.StartedAt
 	}
 	_, open, again := r.Step(rule.State{Served: served}, rule.Facts{}, rule.Clocks{Date: now})
@@ -59,7 +61,9 @@ func (s *server) schedule(ctx context.Context, w records.Writer) time.Duration {
 		now = time.Time{}
 	}
 	open, again := windowOpen(r, last.Value, now)
-	lost := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.Lost() && n.Status != topology.StatusPending })
+	lost := slices.IndexFunc(nodes, func(n topology.Node) bool {
+		return n.Lost() && n.Status != topology.StatusPending
+	})
 	switch {
 	case !open:
 	case lost >= 0:
