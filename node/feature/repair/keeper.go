@@ -37,7 +37,8 @@ const (
 	interval = 20 * time.Second
 	// settleTime is how long Podman gets to finish a change of its own. debounce coalesces the events of one command.
 	settleTime, debounce = time.Second, 50 * time.Millisecond
-	// A repair counts as contested after it was needed contestedRepairs times, each within contestedGap of the previous.
+	// A repair counts as contested after it was needed contestedRepairs times, each within
+	// contestedGap of the previous.
 	contestedRepairs, contestedGap = 5, 10 * time.Minute
 	// repairTimeout limits one check or repair.
 	repairTimeout = time.Minute
@@ -303,6 +304,7 @@ func (r *row) intact() time.Duration {
 	}
 	r.notBefore = r.repaired.Add(interval)
 	r.opts.Warn(AlertPrefix+r.Name, "other software keeps undoing a repair: "+r.undone,
-		"`piccolo events` lists the repairs; find what runs at those times with `ssh NODE sudo journalctl`, and reconfigure it")
+		"`piccolo events` lists the repairs; find what runs at those times with `ssh NODE sudo journalctl`, "+
+			"and reconfigure it")
 	return max(contestedGap-time.Since(r.repaired), debounce)
 }

@@ -56,7 +56,8 @@ func bridgesOf(containers []podman.Container, networks []podman.Network) (used [
 			}
 		}
 	}
-	return slices.DeleteFunc(used, func(n bridge) bool { return n.Driver != "bridge" || len(n.containers) == 0 }), complete
+	irrelevant := func(n bridge) bool { return n.Driver != "bridge" || len(n.containers) == 0 }
+	return slices.DeleteFunc(used, irrelevant), complete
 }
 
 // listing is an answer of Podman.
@@ -131,9 +132,14 @@ func checkBridges(used []bridge) (faults []Fault, _ error) {
 			}
 		}
 		if found := links.BridgeFault(n.Interface, gateways); found != "" && n.managed() {
-			faults = append(faults, Fault{Found: "bridge " + n.Interface + " " + found, Did: "restored the bridge", Repair: func(context.Context) error {
-				return netmon.RestoreBridge(n.Interface, gateways)
-			}, Containers: n.ids()})
+			faults = append(faults, Fault{
+				Found: "bridge " + n.Interface + " " + found,
+				Did:   "restored the bridge",
+				Repair: func(context.Context) error {
+					return netmon.RestoreBridge(n.Interface, gateways)
+				},
+				Containers: n.ids(),
+			})
 		}
 	}
 	return faults, nil
@@ -152,12 +158,17 @@ func (b *Board) checkLinks(used []bridge) (faults []Fault, _ error) {
 		for _, c := range n.containers {
 			if !listed[c.ID] && links.Detached(c.NetNS, n.Interface) {
 				listed[c.ID] = true
-				faults = append(faults, Fault{Found: c.Name + " lost its link to bridge " + n.Interface, Did: "reconnected the container", Repair: func(ctx context.Context) error {
-					if links.Reattach(c.NetNS, n.Interface) { // a network manager could take a new interface again
-						return nil
-					}
-					return b.reload(c.ID)(ctx)
-				}, Containers: []string{c.ID}})
+				faults = append(faults, Fault{
+					Found: c.Name + " lost its link to bridge " + n.Interface,
+					Did:   "reconnected the container",
+					Repair: func(ctx context.Context) error {
+						if links.Reattach(c.NetNS, n.Interface) { // a network manager could take a new interface again
+							return nil
+						}
+						return b.reload(c.ID)(ctx)
+					},
+					Containers: []string{c.ID},
+				})
 			}
 		}
 	}
@@ -187,7 +198,11 @@ func (b *Board) checkResolver(used []bridge) ([]Fault, error) {
 	}
 	for _, n := range used {
 		if _, err := os.Stat(filepath.Join(resolverDir, n.Name)); err == nil {
-			return []Fault{{Found: "Podman's DNS server aardvark-dns has exited", Did: "started it", Repair: b.reload(n.containers[0].ID)}}, nil
+			return []Fault{{
+				Found:  "Podman's DNS server aardvark-dns has exited",
+				Did:    "started it",
+				Repair: b.reload(n.containers[0].ID),
+			}}, nil
 		}
 	}
 	return nil, nil
@@ -214,12 +229,16 @@ func (b *Board) checkPodmanRules(context.Context) ([]Fault, error) {
 	if restored == nil {
 		return nil, nil
 	}
-	return []Fault{{Found: "Podman's firewall rules were removed", Did: "restored them", Repair: func(ctx context.Context) error {
-		err := b.reload()(ctx)
-		if err == nil {
-			b.rulesLost.Store(nil)
-			close(*restored)
-		}
-		return err
-	}}}, nil
+	return []Fault{{
+		Found: "Podman's firewall rules were removed",
+		Did:   "restored them",
+		Repair: func(ctx context.Context) error {
+			err := b.reload()(ctx)
+			if err == nil {
+				b.rulesLost.Store(nil)
+				close(*restored)
+			}
+			return err
+		},
+	}}, nil
 }

@@ -52,7 +52,8 @@ func wantedSettings(used []bridge, tunnel bool, lan string) []setting {
 			continue
 		}
 		links = append(links, ofLink(n.Interface, "forwarding", "1"))
-		if slices.ContainsFunc(n.containers, func(c podman.Container) bool { return len(c.Ports) > 0 }) { // for clients on localhost
+		// For clients on localhost.
+		if slices.ContainsFunc(n.containers, func(c podman.Container) bool { return len(c.Ports) > 0 }) {
 			links = append(links, ofLink(n.Interface, "route_localnet", "1"))
 		}
 		if n.IPv6 {
@@ -70,9 +71,13 @@ func (b *Board) checkSettings(used []bridge) ([]Fault, error) {
 		return nil, nil
 	}
 	s := wanted[at]
-	return []Fault{{Found: strings.ReplaceAll(s.name, "/", ".") + " was changed", Did: "set it to " + s.value, Repair: func(context.Context) error {
-		return write(b.Start, wanted[at:]...)
-	}}}, nil
+	return []Fault{{
+		Found: strings.ReplaceAll(s.name, "/", ".") + " was changed",
+		Did:   "set it to " + s.value,
+		Repair: func(context.Context) error {
+			return write(b.Start, wanted[at:]...)
+		},
+	}}, nil
 }
 
 // lan returns the name of the link that has the node's address, or "". It lists the links only after a change.

@@ -44,7 +44,11 @@ func socketFaults(load, active string, exists bool, restart func(context.Context
 	case stopped:
 		return []Fault{{Found: socketUnit + " was stopped", Did: "started it", Repair: restart}}
 	case active == "active" && !exists:
-		return []Fault{{Found: config.DefaultPodmanSocket + " was deleted", Did: "restarted " + socketUnit, Repair: restart}}
+		return []Fault{{
+			Found:  config.DefaultPodmanSocket + " was deleted",
+			Did:    "restarted " + socketUnit,
+			Repair: restart,
+		}}
 	}
 	return nil
 }

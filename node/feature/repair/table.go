@@ -119,14 +119,16 @@ func (b *Board) Table() []Dependency {
 			On:      Links | Containers,
 			Settles: true,
 			Check:   b.checkVLANs,
-			Hint:    "check that the VLAN's link is present and up, and exclude the VLAN from the node's network manager",
+			Hint: "check that the VLAN's link is present and up, " +
+				"and exclude the VLAN from the node's network manager",
 		},
 		Dependency{
 			Name:    "mounts",
 			On:      Mounts | Containers,
 			Settles: true,
 			Check:   b.checkMounts,
-			Hint:    "check the disk with `ssh NODE sudo dmesg`, and mount it again; Piccolo then recreates the container",
+			Hint: "check the disk with `ssh NODE sudo dmesg`, and mount it again; " +
+				"Piccolo then recreates the container",
 		},
 		Dependency{
 			Name:  "failed_mounts",
@@ -169,7 +171,11 @@ func (b *Board) checkFirewalls(context.Context) ([]Fault, error) {
 	if len(forward)+len(input) == 0 {
 		return nil, err
 	}
-	return []Fault{{Found: "another firewall drops container traffic in " + strings.Join(append(forward, input...), ", "), Did: "added rules that accept it", Repair: network.Open}}, nil
+	return []Fault{{
+		Found:  "another firewall drops container traffic in " + strings.Join(append(forward, input...), ", "),
+		Did:    "added rules that accept it",
+		Repair: network.Open,
+	}}, nil
 }
 
 func (b *Board) checkMounts(context.Context) (faults []Fault, _ error) {
@@ -177,10 +183,14 @@ func (b *Board) checkMounts(context.Context) (faults []Fault, _ error) {
 	for _, m := range stale {
 		f := Fault{Found: m.Point + " was unmounted while " + m.Instance + " uses it"}
 		if m.Returned {
-			f = Fault{Found: m.Point + " was mounted again under " + m.Instance, Did: "recreated the container", Repair: func(context.Context) error {
-				b.Agent.Runner().Recreate(m.Container, m.Point+" was mounted again; recreating the container")
-				return nil
-			}}
+			f = Fault{
+				Found: m.Point + " was mounted again under " + m.Instance,
+				Did:   "recreated the container",
+				Repair: func(context.Context) error {
+					b.Agent.Runner().Recreate(m.Container, m.Point+" was mounted again; recreating the container")
+					return nil
+				},
+			}
 		}
 		f.Containers = []string{m.Container}
 		faults = append(faults, f)

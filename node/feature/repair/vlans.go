@@ -18,7 +18,8 @@ func vlansOf(containers []podman.Container, networks []podman.Network) map[strin
 			continue
 		}
 		for _, c := range containers {
-			if c.State == podman.StateRunning && slices.Contains(c.Networks, n.Name) && !slices.Contains(used[n.Interface], c.ID) {
+			attached := c.State == podman.StateRunning && slices.Contains(c.Networks, n.Name)
+			if attached && !slices.Contains(used[n.Interface], c.ID) {
 				used[n.Interface] = append(used[n.Interface], c.ID)
 			}
 		}
@@ -39,16 +40,26 @@ func (b *Board) checkVLANs(context.Context) (faults []Fault, _ error) {
 	for name, ids := range used {
 		switch exists, up := links.State(name); {
 		case !exists: // the containers' interfaces were removed with it
-			faults = append(faults, Fault{Found: "VLAN " + name + " was removed", Did: "created it and reconnected its containers", Repair: func(ctx context.Context) error {
-				if err := netmon.EnsureVLAN(name); err != nil {
-					return err
-				}
-				return b.reload(ids...)(ctx)
-			}, Containers: ids})
+			faults = append(faults, Fault{
+				Found: "VLAN " + name + " was removed",
+				Did:   "created it and reconnected its containers",
+				Repair: func(ctx context.Context) error {
+					if err := netmon.EnsureVLAN(name); err != nil {
+						return err
+					}
+					return b.reload(ids...)(ctx)
+				},
+				Containers: ids,
+			})
 		case !up:
-			faults = append(faults, Fault{Found: "VLAN " + name + " was set down", Did: "set it up", Repair: func(context.Context) error {
-				return netmon.EnsureVLAN(name)
-			}, Containers: ids})
+			faults = append(faults, Fault{
+				Found: "VLAN " + name + " was set down",
+				Did:   "set it up",
+				Repair: func(context.Context) error {
+					return netmon.EnsureVLAN(name)
+				},
+				Containers: ids,
+			})
 		}
 	}
 	return faults, nil
