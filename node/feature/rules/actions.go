@@ -16,7 +16,8 @@ func (s *server) restart(ctx context.Context, c action.Call) (string, error) {
 	for _, r := range c.Rules {
 		services = append(services, r.Service)
 	}
-	return "restarting " + strings.Join(services, ", "), s.Deployer().Restart(ctx, c.App.Name, c.Change(""), services...)
+	message := "restarting " + strings.Join(services, ", ")
+	return message, s.Deployer().Restart(ctx, c.App.Name, c.Change(""), services...)
 }
 
 // scale adds or removes one replica. It is called with one rule at a time.
@@ -31,7 +32,8 @@ func (s *server) scale(ctx context.Context, c action.Call) (string, error) {
 	if r.Do == workload.DoGrow && to > r.To || r.Do == workload.DoShrink && to < r.To {
 		return "", nil
 	}
-	return fmt.Sprintf("scaled from %d to %d replicas", from, to), s.Deployer().SetReplicas(ctx, c.App.Name, c.Change(""), r.Service, to)
+	message := fmt.Sprintf("scaled from %d to %d replicas", from, to)
+	return message, s.Deployer().SetReplicas(ctx, c.App.Name, c.Change(""), r.Service, to)
 }
 
 func scales(r workload.Rule) bool { return r.Do == workload.DoGrow || r.Do == workload.DoShrink }
@@ -39,18 +41,21 @@ func scales(r workload.Rule) bool { return r.Do == workload.DoGrow || r.Do == wo
 // isLevel reports whether a rule has an effect while it is on, instead of an action.
 func isLevel(r workload.Rule) bool { return r.Do == workload.DoAlert || r.Do == workload.DoSet }
 
-// autoscaleRules returns the rules that a stands for. A replica is removed only if the others then stay below 80 % of the
-// target, so that noise does not add it again.
+// autoscaleRules returns the rules that a stands for. A replica is removed only if the others then stay below 80 % of
+// the target, so that noise does not add it again.
 func autoscaleRules(a *workload.Autoscale) []workload.Rule {
 	if a == nil {
 		return nil
 	}
-	total, target := "service.cpu * service.replicas", a.CPU
+	total := "service.cpu * service.replicas"
+	target := a.CPU
 	switch {
 	case a.Signal != "":
-		total, target = "signals."+a.Signal, a.PerInstance
+		total = "signals." + a.Signal
+		target = a.PerInstance
 	case a.Memory > 0:
-		total, target = "service.memory * service.replicas", a.Memory
+		total = "service.memory * service.replicas"
+		target = a.Memory
 	}
 	mean := strings.TrimSuffix(total+" / service.replicas", " * service.replicas / service.replicas")
 	return []workload.Rule{{

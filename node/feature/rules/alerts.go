@@ -9,7 +9,8 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// alerts returns the alerts of rules that are on or have failed. It reads only stored state, so a new leader keeps them.
+// alerts returns the alerts of rules that are on or have failed. It reads only stored state, so a new
+// leader keeps them.
 func (s *server) alerts() (out []workload.Alert) {
 	for _, row := range s.rules.All() {
 		if parts := strings.Split(row.Key, "/"); row.Value.Failure != "" && len(parts) == 3 {
@@ -27,7 +28,8 @@ func (s *server) alerts() (out []workload.Alert) {
 	for _, state := range s.Status().States() {
 		s.eachLevel(state.App, workload.DoAlert, func(ref Ref, r workload.Rule, on bool) {
 			if on {
-				out = append(out, alert(ref, "AppRule", cmp.Or(r.Severity, workload.SeverityWarning), ref.String()+": "+cmp.Or(r.Message, r.When)))
+				severity := cmp.Or(r.Severity, workload.SeverityWarning)
+				out = append(out, alert(ref, "AppRule", severity, ref.String()+": "+cmp.Or(r.Message, r.When)))
 			}
 		})
 	}

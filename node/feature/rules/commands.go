@@ -22,21 +22,29 @@ func Commands() []op.Command {
 	return []op.Command{{
 		Path: "rule", Usage: "inspect and run the rules of apps",
 	}, {
-		Path: "rule ls", Args: "[APP]", Usage: "list the rules", Examples: []string{"piccolo rule ls shop"}, Action: op.Custom(runList),
+		Path:     "rule ls",
+		Args:     "[APP]",
+		Usage:    "list the rules",
+		Examples: []string{"piccolo rule ls shop"},
+		Action:   op.Custom(runList),
 	}, {
 		Path: "rule show", Args: "RULE", Usage: "show a rule's values and its last runs", Help: names,
 		Examples: []string{"piccolo rule show shop/dump"}, Action: op.Custom(runShow),
 	}, {
-		Path: "rule run", Args: "RULE", Usage: "run a rule's action now",
+		Path:     "rule run",
+		Args:     "RULE",
+		Usage:    "run a rule's action now",
 		Help:     names + " The command waits for the action, prints its last output and exits with its exit code.",
-		Examples: []string{"piccolo rule run shop/dump", "piccolo rule run shop/cloud/update"}, Action: op.Custom(runRun),
+		Examples: []string{"piccolo rule run shop/dump", "piccolo rule run shop/cloud/update"},
+		Action:   op.Custom(runRun),
 	}, {
 		Path: "signal", Usage: "manage the signals that rules read",
 	}, {
 		Path: "signal ls", Args: "APP", Usage: "list an app's signals", Examples: []string{"piccolo signal ls shop"},
-		Action: op.Table(ListSignals, "No signals found.", []string{"NAME", "TYPE", "SOURCE", "VALUE", "DEFAULT"}, func(s Signal) []any {
-			return []any{s.Name, s.Type, s.Source, shown(s.Value), shown(s.Default)}
-		}),
+		Action: op.Table(ListSignals, "No signals found.", []string{"NAME", "TYPE", "SOURCE", "VALUE", "DEFAULT"},
+			func(s Signal) []any {
+				return []any{s.Name, s.Type, s.Source, shown(s.Value), shown(s.Default)}
+			}),
 	}, {
 		Path: "signal set", Args: "APP NAME=VALUE", Usage: "set a signal",
 		Examples: []string{"piccolo signal set shop away=true"}, Action: op.Custom(runSet),

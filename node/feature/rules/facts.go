@@ -68,7 +68,8 @@ func (l *leader) measure(ctx context.Context) time.Duration {
 	}
 	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
 	defer cancel()
-	instances := slices.DeleteFunc(l.Cluster.Instances(""), func(i workload.InstanceStatus) bool { return !i.State.Runs() })
+	notRunning := func(i workload.InstanceStatus) bool { return !i.State.Runs() }
+	instances := slices.DeleteFunc(l.Cluster.Instances(""), notRunning)
 	next := sample{next: now + sampleEvery, since: map[string]time.Duration{}}
 	for _, i := range instances {
 		next.since[runOf(i)] = now
@@ -111,7 +112,8 @@ func (l *leader) scrapeAll(ctx context.Context, metrics map[string]workload.Sign
 			r, w := io.Pipe()
 			defer r.Close()
 			scraping.Go(func() {
-				_, err := api.Scrape.Run(ctx, l.Router, auth.Admin("rule"), api.ScrapeRequest{Node: i.Node, Instance: i.ID, To: w})
+				request := api.ScrapeRequest{Node: i.Node, Instance: i.ID, To: w}
+				_, err := api.Scrape.Run(ctx, l.Router, auth.Admin("rule"), request)
 				w.CloseWithError(err)
 			})
 			values := sumMetrics(r, wanted)
@@ -175,7 +177,8 @@ func (l *leader) facts() func(*entry) rule.Facts {
 		}
 		f.Signals = l.values(e.app.App)
 		f.Service.Replicas = service.Replicas
-		if !e.rule.NeedsStats() && !e.autoscales() && !slices.ContainsFunc([]string{"nodes", "apps", "instances"}, e.rule.Reads) {
+		if !e.rule.NeedsStats() && !e.autoscales() &&
+			!slices.ContainsFunc([]string{"nodes", "apps", "instances"}, e.rule.Reads) {
 			return f
 		}
 		apps, instances := overview()
@@ -186,7 +189,8 @@ func (l *leader) facts() func(*entry) rule.Facts {
 		var steady bool
 		f.Service, steady = l.sample.usage(*service, instances, e.rule.Do, time.Since(l.began))
 		if !steady || e.app.RollingOut() {
-			f.Service.CPU, f.Service.Memory = math.NaN(), math.NaN()
+			f.Service.CPU = math.NaN()
+			f.Service.Memory = math.NaN()
 			if e.autoscales() {
 				f.Signals = nil
 			}
@@ -202,7 +206,8 @@ func (s sample) usage(service workload.Service, instances []workload.InstanceSta
 ) (rule.Service, bool) {
 	out := rule.Service{Replicas: service.Replicas}
 	steady := true
-	all, running := 0, 0.0
+	all := 0
+	running := 0.0
 	for _, i := range instances {
 		if i.Service != service.Name {
 			continue
@@ -218,7 +223,8 @@ func (s sample) usage(service workload.Service, instances []workload.InstanceSta
 		out.CPU += stats.CPUPercent
 		out.Memory += float64(stats.MemoryBytes) / (1 << 20)
 		if !measured {
-			out.CPU, out.Memory = math.NaN(), math.NaN()
+			out.CPU = math.NaN()
+			out.Memory = math.NaN()
 		}
 	}
 	// The averages are NaN without instances.

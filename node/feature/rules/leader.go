@@ -163,8 +163,8 @@ func (l *leader) define(e *entry, app apps.State, source action.Builtin) {
 	}
 }
 
-// restore returns the entry's record, and takes over a due time that an earlier leader has served, or this one in a write
-// whose response was lost.
+// restore returns the entry's record, and takes over a due time that an earlier leader has served, or this one in a
+// write whose response was lost.
 func (l *leader) restore(e *entry) store.Record[stored] {
 	row, _ := l.rules.Get(e.ref.key())
 	if row.Value.Schedule == e.schedule() && row.Value.Served > e.state.Served.Unix() {
@@ -208,7 +208,8 @@ func (l *leader) step(ctx context.Context) (again time.Duration) {
 	for _, e := range lean.SortedFunc(maps.Values(l.entries), byTurn) {
 		switch {
 		case e.suspended():
-			e.failure, e.postponed = "", ""
+			e.failure = ""
+			e.postponed = ""
 			if e.rule != nil {
 				e.state = rule.State{}
 			}
@@ -294,8 +295,8 @@ func (l *leader) save(ctx context.Context) error {
 	return err
 }
 
-// settled reports whether an app is removed or has finished its rollout. Until then a rollback may restore its rules and
-// signals.
+// settled reports whether an app is removed or has finished its rollout. Until then a rollback may restore its
+// rules and signals.
 func (s *server) settled(app string) bool {
 	state, ok := s.Status().State(app)
 	return ok && !state.RollingOut() || !s.exists(app)

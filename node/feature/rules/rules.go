@@ -49,27 +49,28 @@ func (r Ref) key() string { return r.App + "/" + r.Service + "/" + r.Name }
 
 // String returns the name that commands accept.
 func (r Ref) String() string {
-	return strings.Join(slices.DeleteFunc([]string{r.App, r.Service, r.Name}, func(s string) bool { return s == none }), "/")
+	parts := slices.DeleteFunc([]string{r.App, r.Service, r.Name}, func(s string) bool { return s == none })
+	return strings.Join(parts, "/")
 }
 
 func (r Ref) resource() auth.Resource { return auth.OfApp(r.App) }
 
-// List lists the rules of one app or of all apps, each with its last run but without output. A rule that runs on several
-// nodes is listed once for each.
+// List lists the rules of one app or of all apps, each with its last run but without output. A rule that runs on
+// several nodes is listed once for each.
 var List = op.Op[api.AppQuery, []workload.RuleStatus]{
 	ID: "listRules", Route: "GET /api/v1/rules", Summary: "list the rules",
 	Needs: auth.AppsRead, On: op.Filtered[api.AppQuery], ServedBy: op.Leader,
 }
 
-// Get returns a rule with the values that it reads and its last ten runs. Their output requires logs:read. Use "-" as the
-// service of a built-in rule, and as the app of a rule of the cluster.
+// Get returns a rule with the values that it reads and its last ten runs. Their output requires logs:read. Use "-" as
+// the service of a built-in rule, and as the app of a rule of the cluster.
 var Get = op.Op[Ref, workload.RuleStatus]{
 	ID: "getRule", Route: "GET /api/v1/apps/{app}/rules/{service}/{name}", Summary: "show a rule",
 	Needs: auth.AppsRead, On: Ref.resource, ServedBy: op.Leader,
 }
 
-// Run performs a rule's action now, regardless of its trigger, and waits for the result. A run that fails is a successful
-// response with an error field.
+// Run performs a rule's action now, regardless of its trigger, and waits for the result. A run that fails is a
+// successful response with an error field.
 var Run = op.Op[Ref, workload.RuleRun]{
 	ID: "runRule", Route: "POST /api/v1/apps/{app}/rules/{service}/{name}/run", Summary: "run a rule",
 	Needs: auth.AppsWrite, On: Ref.resource, ServedBy: op.Leader, Flags: op.Long,
@@ -78,7 +79,8 @@ var Run = op.Op[Ref, workload.RuleRun]{
 
 // stored is the part of a rule's state that outlasts a leader. The zero value has no record.
 type stored struct {
-	// Served is the last due time that was served, in Unix seconds. It applies only to the schedule and zone in Schedule.
+	// Served is the last due time that was served, in Unix seconds. It applies only to the schedule
+	// and zone in Schedule.
 	Served   int64  `json:"served,omitempty"`
 	Schedule string `json:"schedule,omitempty"`
 	// On is the effect of an alert or set rule.
@@ -106,8 +108,13 @@ func Serve(h *feature.Host) {
 func serve(h *feature.Host) *server {
 	s := &server{
 		Host: h, changed: make(chan struct{}, 1),
-		rules:   feature.Open[stored](h, records.Kind{Prefix: "rules", Tag: "rule", Noun: "rule", Format: 2}),
-		signals: feature.Open[storedSignal](h, records.Kind{Prefix: "signals", Tag: "signal", Noun: "signal", Format: 2}),
+		rules: feature.Open[stored](h, records.Kind{Prefix: "rules", Tag: "rule", Noun: "rule", Format: 2}),
+		signals: feature.Open[storedSignal](h, records.Kind{
+			Prefix: "signals",
+			Tag:    "signal",
+			Noun:   "signal",
+			Format: 2,
+		}),
 	}
 	s.table.Do = map[workload.RuleAction]action.Func{
 		workload.DoRestart: s.restart, workload.DoGrow: s.scale, workload.DoShrink: s.scale,
@@ -218,12 +225,15 @@ func (s *server) get(ctx context.Context, p auth.Principal, ref Ref) (out worklo
 }
 
 func notFound(name string) error {
-	return api.NotFoundf("rule %q not found", topology.Shorten(name)).WithHint("run `piccolo rule ls` to list the rules")
+	return api.NotFoundf("rule %q not found", topology.Shorten(name)).
+		WithHint("run `piccolo rule ls` to list the rules")
 }
 
-// mayTrigger checks that p may cause the actions of the selected rules. In an app with host access, an operator may only
-// restart, start and stop services.
-func (s *server) mayTrigger(p auth.Principal, app workload.App, selected func(service string, r workload.Rule) bool) error {
+// mayTrigger checks that p may cause the actions of the selected rules. In an app with host access, an operator may
+// only restart, start and stop services.
+func (s *server) mayTrigger(
+	p auth.Principal, app workload.App, selected func(service string, r workload.Rule) bool,
+) error {
 	harmless := []workload.RuleAction{workload.DoRestart, workload.DoEnable, workload.DoCheck, workload.DoAlert}
 	for _, service := range app.Services {
 		for _, r := range slices.Concat(service.Rules, autoscaleRules(service.Autoscale)) {

@@ -107,7 +107,8 @@ func (l *leader) perform(ctx context.Context, rules []due, c action.Call) (workl
 	run.Duration = topology.Duration(time.Since(began).Round(time.Millisecond))
 	// After a store error the action may have taken effect, so it is retried only if its record would show that.
 	guarded := !c.Manual && !slices.ContainsFunc(rules, func(d due) bool { return !d.rule.Durable() })
-	unstored := errors.Is(err, store.ErrNoQuorum) || errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrExists)
+	unstored := errors.Is(err, store.ErrNoQuorum) || errors.Is(err, store.ErrConflict) ||
+		errors.Is(err, store.ErrExists)
 	canceled := err != nil && ctx.Err() != nil
 	storeUnavailable := errors.Is(err, store.ErrNoQuorum) || errors.Is(err, store.ErrClosed)
 	interrupted := errors.Is(err, store.ErrDeposed) || canceled || (c.Manual && storeUnavailable)
@@ -116,7 +117,11 @@ func (l *leader) perform(ctx context.Context, rules []due, c action.Call) (workl
 	if err != nil && !partial {
 		run = withFailure(run, err)
 	} else if run.Message != "" && c.App.Name != "" {
-		l.Event(workload.Event{Kind: "App", App: c.App.Name, Message: fmt.Sprintf("app %s: rule %s: %s", c.App.Name, ref, run.Message)})
+		l.Event(workload.Event{
+			Kind:    "App",
+			App:     c.App.Name,
+			Message: fmt.Sprintf("app %s: rule %s: %s", c.App.Name, ref, run.Message),
+		})
 	} else if run.Message != "" {
 		l.Event(workload.Event{Kind: "Rule", Message: fmt.Sprintf("rule %s: %s", ref, run.Message)})
 	}

@@ -21,7 +21,10 @@ import (
 )
 
 // Each app's signals may change writeBurst times in a row, and then once per writeEvery.
-const writeBurst, writeEvery = 30, 5 * time.Minute
+const (
+	writeBurst = 30
+	writeEvery = 5 * time.Minute
+)
 
 // Signal is a signal with its current value.
 type Signal struct {

@@ -28,7 +28,8 @@ type Func func(ctx context.Context, c Call) (message string, err error)
 
 // Call is one run of an action.
 type Call struct {
-	// App is the revision that the app runs or is changing to, and must not be modified. It is zero for the cluster's rules.
+	// App is the revision that the app runs or is changing to, and must not be modified. It is zero for the
+	// cluster's rules.
 	App workload.App
 	// Rules lists the app's rules that are due and have this action.
 	Rules []Rule
@@ -58,8 +59,8 @@ type Builtin struct {
 	Rule workload.Rule
 	// Trigger describes the trigger for the user. The default is derived from Rule.
 	Trigger string
-	// Due is optional and replaces the trigger of Rule. It reports whether to act now, and otherwise the delay until the
-	// next check, or 0 to wait for a change. It must not block.
+	// Due is optional and replaces the trigger of Rule. It reports whether to act now, and otherwise the delay until
+	// the next check, or 0 to wait for a change. It must not block.
 	Due func() (due bool, again time.Duration)
 }
 

@@ -32,7 +32,8 @@ func Status(ctx context.Context, h *feature.Host, app workload.App) (all []workl
 			err = cmp.Or(err, a.problem())
 		}
 		for _, r := range s.Rules {
-			if r.Do.OnNode() && !slices.ContainsFunc(found, func(st workload.RuleStatus) bool { return st.Name == r.Name }) {
+			sameName := func(st workload.RuleStatus) bool { return st.Name == r.Name }
+			if r.Do.OnNode() && !slices.ContainsFunc(found, sameName) {
 				e := entry{Ref: Ref{App: app.Name, Service: s.Name, Name: r.Name}}
 				e.define(r, app)
 				st := e.status()
@@ -54,8 +55,11 @@ func Run(ctx context.Context, h *feature.Host, app, service, name string) (workl
 	})
 }
 
-// runOnce implements Run. A moving slot is on two nodes, and the second is called only if the first has started nothing.
-func runOnce(ref Ref, instances []workload.InstanceStatus, call func(nodes []string) []answer[workload.RuleRun]) (workload.RuleRun, error) {
+// runOnce implements Run. A moving slot is on two nodes, and the second is called only if the first has
+// started nothing.
+func runOnce(
+	ref Ref, instances []workload.InstanceStatus, call func(nodes []string) []answer[workload.RuleRun],
+) (workload.RuleRun, error) {
 	nodes, slots := holders(instances, ref.Service)
 	var served []string
 	needed := func(node string, covered []string) bool {

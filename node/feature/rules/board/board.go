@@ -120,7 +120,8 @@ func (b *board) load() {
 	case err == nil && !stored.Fallback:
 		b.stored = stored.Value
 	case !errors.Is(err, cache.ErrNotFound):
-		b.Logger.Warn("cannot read the state of rules; missed runs are not made up", "error", err, "reason", stored.Reason)
+		b.Logger.Warn("cannot read the state of rules; missed runs are not made up",
+			"error", err, "reason", stored.Reason)
 	}
 }
 
@@ -166,10 +167,12 @@ func (b *board) apply(ctx context.Context, p workload.Plan) {
 		for _, service := range slices.Sorted(maps.Keys(part.Rules)) {
 			for _, r := range part.Rules[service] {
 				e := &entry{Ref: Ref{App: app, Service: service, Name: r.Name}}
-				if at := slices.IndexFunc(old, func(o *entry) bool { return o.Ref == e.Ref && o.def.Do == r.Do }); at >= 0 {
+				sameRule := func(o *entry) bool { return o.Ref == e.Ref && o.def.Do == r.Do }
+				if at := slices.IndexFunc(old, sameRule); at >= 0 {
 					e = old[at]
 				} else {
-					if !slices.ContainsFunc(b.departed, func(o *entry) bool { return o.Ref == e.Ref }) { // it may be a new app of that name
+					// It may be a new app of that name.
+					if !slices.ContainsFunc(b.departed, func(o *entry) bool { return o.Ref == e.Ref }) {
 						e.record = b.stored[e.String()]
 					}
 					e.state.On = r.Do == workload.DoEnable && slices.ContainsFunc(b.statuses(e), runs)
@@ -190,8 +193,8 @@ func (b *board) apply(ctx context.Context, p workload.Plan) {
 	b.signals.Set(subscriptions)
 }
 
-// servedElsewhere returns the ServedUntil of a job that has arrived with the plan p, or zero. The daemon's first plan does
-// not count, because an earlier daemon may have served its due times.
+// servedElsewhere returns the ServedUntil of a job that has arrived with the plan p, or zero. The daemon's first plan
+// does not count, because an earlier daemon may have served its due times.
 func servedElsewhere(ref Ref, before, p workload.Plan) time.Time {
 	of := func(i workload.Instance) bool { return i.App == ref.App && i.Service == ref.Service }
 	at := slices.IndexFunc(p.Instances, of)
@@ -203,7 +206,10 @@ func servedElsewhere(ref Ref, before, p workload.Plan) time.Time {
 
 // step evaluates the rules, starts the due runs and reports the failures. It returns when to step again, or 0.
 func (b *board) step(ctx context.Context) (again time.Duration) {
-	facts := rule.Facts{Node: rule.Host{Name: b.plan.Name, Role: string(b.plan.Role), Labels: b.plan.Labels}, Online: b.Online()}
+	facts := rule.Facts{
+		Node:   rule.Host{Name: b.plan.Name, Role: string(b.plan.Role), Labels: b.plan.Labels},
+		Online: b.Online(),
+	}
 	clocks := rule.Clocks{Mono: time.Since(b.began)}
 	if date, known := b.Clock.Date(); known {
 		clocks.Date = date
@@ -236,7 +242,10 @@ func (b *board) step(ctx context.Context) (again time.Duration) {
 	err := b.save()
 	for _, e := range due {
 		if err != nil && e.rule.Durable() { // it would run again after a power cut
-			b.finish(e, workload.RuleRun{Start: clocks.Date, Error: "not started: cannot store the due time: " + err.Error()})
+			b.finish(e, workload.RuleRun{
+				Start: clocks.Date,
+				Error: "not started: cannot store the due time: " + err.Error(),
+			})
 			wake.Up(b.Changed)
 			continue
 		}
@@ -269,15 +278,16 @@ const (
 	notAvailable = "its service has no ready container"
 )
 
-// awaitsData reports whether the rule's service is stopped for its data. Its due times stay open, because it may resume on
-// another node.
+// awaitsData reports whether the rule's service is stopped for its data. Its due times stay open, because it may resume
+// on another node.
 func (b *board) awaitsData(e *entry) bool {
 	return slices.ContainsFunc(b.plan.Instances, func(i workload.Instance) bool {
 		return i.App == e.App && i.Service == e.Service && i.Wait != ""
 	})
 }
 
-// suspension returns why a rule may not act now, or "". A job that waits for its data is not suspended: a manual run waits.
+// suspension returns why a rule may not act now, or "". A job that waits for its data is not suspended: a
+// manual run waits.
 func (b *board) suspension(e *entry) string {
 	statuses := b.statuses(e)
 	active := slices.ContainsFunc(b.plan.Instances, func(i workload.Instance) bool {

@@ -29,8 +29,8 @@ type record struct {
 	Interrupted bool `json:"interrupted,omitempty"`
 }
 
-// handover lets the next daemon of the same boot make up a due time that passes during a restart, as in an upgrade. After
-// a reboot, the job may have run on another node meanwhile.
+// handover lets the next daemon of the same boot make up a due time that passes during a restart, as in an upgrade.
+// After a reboot, the job may have run on another node meanwhile.
 type handover struct {
 	Served time.Time `json:"served"`
 	Boot   string    `json:"boot"`
@@ -73,7 +73,8 @@ func (e *entry) define(r workload.Rule, app workload.App) {
 		e.state = rule.State{On: e.state.On, Served: e.state.Served}
 	}
 	var err error
-	e.def, e.app = r, app
+	e.def = r
+	e.app = app
 	if e.rule, err = rule.Compile(r, app); err != nil {
 		e.state.Problem = err.Error()
 	}

@@ -15,8 +15,8 @@ import (
 // lostFor is how long a node reports the lost run of a job that has left it, unless the job succeeds elsewhere.
 const lostFor = 24 * time.Hour
 
-// movedName names the part of a plan that lists the jobs with a lost run. The node that has such a job now reports when it
-// has succeeded. Only then does the list of its old node include it, which ends the alert.
+// movedName names the part of a plan that lists the jobs with a lost run. The node that has such a job now reports when
+// it has succeeded. Only then does the list of its old node include it, which ends the alert.
 const movedName = "moved-jobs"
 
 // movedJobs returns those lists by node. It omits jobs on several nodes, whose success may be older than the lost run.
@@ -43,8 +43,8 @@ func (b *board) moved(ref Ref) bool {
 	return raw != nil && json.Unmarshal(raw, &list) == nil && slices.Contains(list, ref)
 }
 
-// findDeparted collects the jobs that have left the plan during a run, or after an interrupted one. old holds the entries
-// of the previous plan.
+// findDeparted collects the jobs that have left the plan during a run, or after an interrupted one. old holds the
+// entries of the previous plan.
 func (b *board) findDeparted(old []*entry) {
 	old = slices.Concat(old, b.departed)
 	b.departed = nil

@@ -57,8 +57,8 @@ type part struct {
 	Rules map[string][]workload.Rule `json:"rules"`
 }
 
-// RunHere runs a run or exec rule on the responding node, without a master, and responds when the run has ended. The name
-// may be empty if the service has only one such rule.
+// RunHere runs a run or exec rule on the responding node, without a master, and responds when the run has ended. The
+// name may be empty if the service has only one such rule.
 var RunHere = op.Op[Ref, workload.RuleRun]{
 	ID: "runRuleHere", Route: "POST /api/v1/self/rules/run", Summary: "run a rule on this node",
 	Needs: auth.SelfWrite, ServedBy: op.LocalRoot, Flags: op.NoWait | op.Long,
@@ -82,7 +82,7 @@ func Serve(h *feature.Host, values func(app string) map[string]any) {
 		}
 		return topology.Understood(h.Cluster.Nodes(), 3, "the user of a rule") // an older node would ignore it
 	})
-	op.Handle(h.Router, RunHere, func(ctx context.Context, _ auth.Principal, ref Ref) (run workload.RuleRun, err error) {
+	runHere := func(ctx context.Context, _ auth.Principal, ref Ref) (run workload.RuleRun, err error) {
 		var answer bytes.Buffer
 		request, err := json.Marshal(ref)
 		if err == nil {
@@ -92,7 +92,8 @@ func Serve(h *feature.Host, values func(app string) map[string]any) {
 			err = json.Unmarshal(answer.Bytes(), &run)
 		}
 		return run, err
-	})
+	}
+	op.Handle(h.Router, RunHere, runHere)
 }
 
 // partsByNode returns the parts of all plans, by node ID and app.
@@ -158,9 +159,11 @@ func partOf(app workload.App, wanted func(string, workload.RuleAction) bool, val
 	return p
 }
 
-// nodesFor returns the nodes that run a service's rules with an action: all that have an instance, except that exec goes
-// to the lowest slot of a replicated service. It prefers an instance that may run and whose node is not lost.
-func nodesFor(all []topology.Node, plans map[string][]workload.Instance, app, service string, do workload.RuleAction) []string {
+// nodesFor returns the nodes that run a service's rules with an action: all that have an instance, except that exec
+// goes to the lowest slot of a replicated service. It prefers an instance that may run and whose node is not lost.
+func nodesFor(
+	all []topology.Node, plans map[string][]workload.Instance, app, service string, do workload.RuleAction,
+) []string {
 	var nodes []string
 	var best []int
 	for _, n := range all {
@@ -177,7 +180,8 @@ func nodesFor(all []topology.Node, plans map[string][]workload.Instance, app, se
 			case do != workload.DoExec, i.Slot == n.ID:
 				nodes = append(nodes, n.ID)
 			case best == nil, slices.Compare(rank, best) < 0:
-				nodes, best = []string{n.ID}, rank
+				nodes = []string{n.ID}
+				best = rank
 			}
 		}
 	}

@@ -26,8 +26,8 @@ const (
 	frequent = time.Hour
 )
 
-// start performs a rule's action in the background. resume is the Requested time of a run that an earlier daemon started,
-// or zero. result, if not nil, must have room for the result.
+// start performs a rule's action in the background. resume is the Requested time of a run that an earlier daemon
+// started, or zero. result, if not nil, must have room for the result.
 func (b *board) start(ctx context.Context, e *entry, resume time.Time, result chan<- workload.RuleRun) {
 	e.running = true
 	r := e.rule.Rule
@@ -116,9 +116,11 @@ func (b *board) finish(e *entry, run workload.RuleRun) {
 	e.Boot = ""
 	e.runs = append([]workload.RuleRun{run}, e.runs[:min(len(e.runs), keptRuns-1)]...)
 	failed := run.Error != ""
-	message, severity := workload.Say("succeeded"), workload.SeverityInfo
+	message := workload.Say("succeeded")
+	severity := workload.SeverityInfo
 	if failed {
-		message, severity = workload.Say("failed: ", run.Why()), workload.SeverityError
+		message = workload.Say("failed: ", run.Why())
+		severity = workload.SeverityError
 	}
 	changed := failed != (e.Failed != nil)
 	rare := e.rule == nil || e.rule.Interval() == 0 || e.rule.Interval() >= frequent
@@ -165,7 +167,8 @@ func (b *board) serveRun(ctx context.Context, request json.RawMessage, s io.Read
 		return err
 	}
 	result := make(chan workload.RuleRun, 1)
-	if err := b.do(ctx, func(ctx context.Context) { refusal = b.runNow(ctx, ref, result) }); err != nil || refusal != nil {
+	start := func(ctx context.Context) { refusal = b.runNow(ctx, ref, result) }
+	if err := b.do(ctx, start); err != nil || refusal != nil {
 		return cmp.Or(err, refusal)
 	}
 	select {
@@ -194,7 +197,8 @@ func (b *board) runNow(ctx context.Context, ref Ref, result chan<- workload.Rule
 	case len(found) > 1:
 		return api.Invalidf("service %s has several rules", ref).WithHint("name one, such as %s", e)
 	case e.def.Do == workload.DoEnable:
-		return api.Invalidf("rule %s only follows its condition", e).WithHint("set its signals with `piccolo signal set`")
+		return api.Invalidf("rule %s only follows its condition", e).
+			WithHint("set its signals with `piccolo signal set`")
 	case e.rule == nil, e.suspended != "":
 		return api.Conflictf("cannot run rule %s: %s", e, e.status().Problem).
 			WithHint("run `piccolo app show %s` for details", e.App)

@@ -27,7 +27,11 @@ func Serve(h *feature.Host, t *action.Table) {
 	r := &rebalancer{cluster: hosted{h}, now: time.Now}
 	t.Do[name] = r.act
 	t.Builtins = append(t.Builtins, func() []action.Builtin {
-		return []action.Builtin{{Rule: workload.Rule{Name: name, Do: name}, Trigger: "nodes unchanged for 10m", Due: r.due}}
+		return []action.Builtin{{
+			Rule:    workload.Rule{Name: name, Do: name},
+			Trigger: "nodes unchanged for 10m",
+			Due:     r.due,
+		}}
 	})
 }
 
@@ -79,12 +83,14 @@ type pass struct {
 // observe schedules a new pass if the nodes or the setting have changed.
 func (r *rebalancer) observe() {
 	if setting, nodes := r.cluster.state(); setting != r.setting || nodes != r.nodes {
-		r.setting, r.nodes = setting, nodes
+		r.setting = setting
+		r.nodes = nodes
 		r.pass = pass{begins: r.now().Add(calm), over: setting == "off"}
 	}
 }
 
-// next returns the service to restart now, or "". It ends the pass when no service is left and no rollout can reveal one.
+// next returns the service to restart now, or "". It ends the pass when no service is left and no
+// rollout can reveal one.
 func (r *rebalancer) next() (string, error) {
 	services, rollingOut, err := r.cluster.unbalanced(r.setting == "all")
 	if err != nil || slices.Contains(rollingOut, r.pass.app) {

@@ -1,3 +1,3 @@
-// Package signal keeps the values of signals that come from MQTT. Whoever evaluates a rule subscribes, with one
+// Package signal keeps the values of signals that come from MQTT. A node that evaluates a rule subscribes, with one
 // connection per app. The values exist only in memory.
 package signal

@@ -106,7 +106,8 @@ func (s *Signals) connect(ctx context.Context, f *feed, to target, login string)
 	hello.ProtocolVersion = 4
 	hello.CleanSession = true
 	hello.Keepalive = uint16(silence / time.Second)
-	hello.ClientIdentifier = fmt.Sprintf("piccolo%.8x", sha256.Sum256([]byte(s.opts.Node+"/"+to.app))) // at most 23 characters
+	// At most 23 characters.
+	hello.ClientIdentifier = fmt.Sprintf("piccolo%.8x", sha256.Sum256([]byte(s.opts.Node+"/"+to.app)))
 	if user, password, ok := strings.Cut(strings.TrimRight(login, "\r\n"), ":"); ok {
 		hello.UsernameFlag = true
 		hello.Username = user
@@ -119,7 +120,10 @@ func (s *Signals) connect(ctx context.Context, f *feed, to target, login string)
 		return err
 	}
 	done := make(chan struct{})
-	defer func() { cancel(); <-done }()
+	defer func() {
+		cancel()
+		<-done
+	}()
 	go func() {
 		defer close(done)
 		for wake.Sleep(ctx, pingEvery) && send(conn, packets.NewControlPacket(packets.Pingreq)) == nil {
@@ -152,7 +156,8 @@ func (s *Signals) listen(conn net.Conn, f *feed, topics []string) error {
 			}
 		case *packets.ConnackPacket:
 			if p.ReturnCode != packets.Accepted {
-				return fmt.Errorf("%w (%s): check x-piccolo.mqtt.secret", errRejected, packets.ConnackReturnCodes[p.ReturnCode])
+				return fmt.Errorf("%w (%s): check x-piccolo.mqtt.secret",
+					errRejected, packets.ConnackReturnCodes[p.ReturnCode])
 			}
 			subscribe := packets.NewControlPacket(packets.Subscribe).(*packets.SubscribePacket)
 			subscribe.MessageID = 1

@@ -46,7 +46,8 @@ func Address(network *workload.ClusterNetwork, app string, b *workload.Broker) s
 		return ""
 	}
 	if u, err := url.Parse(b.URL); err == nil && b.URL != "" {
-		return net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), map[string]string{"mqtt": "1883", "mqtts": "8883"}[u.Scheme]))
+		defaultPort := map[string]string{"mqtt": "1883", "mqtts": "8883"}[u.Scheme]
+		return net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), defaultPort))
 	}
 	if network != nil {
 		for _, s := range network.Services {
@@ -120,8 +121,11 @@ func (s *Signals) Set(apps map[string]App) {
 			continue
 		}
 		to := target{
-			app: name, address: app.Address, secret: app.Broker.Secret, tls: strings.HasPrefix(app.Broker.URL, "mqtts:"),
-			topics: strings.Join(slices.Sorted(maps.Keys(topics)), "\n"),
+			app:     name,
+			address: app.Address,
+			secret:  app.Broker.Secret,
+			tls:     strings.HasPrefix(app.Broker.URL, "mqtts:"),
+			topics:  strings.Join(slices.Sorted(maps.Keys(topics)), "\n"),
 		}
 		if f.target != to {
 			f = &feed{target: to, offline: "connecting"}
@@ -196,7 +200,8 @@ func (s *Signals) receive(f *feed, topic string, payload []byte, retained bool) 
 			f.fault = fmt.Sprintf("signal %s %v", name, err)
 		} else if !retained || next != v.last { // the broker repeats an old retained message after each reconnect
 			changed = changed || next != v.current
-			v.current, v.last = next, next
+			v.current = next
+			v.last = next
 			s.expire(v, time.Duration(v.Expires))
 		}
 	}

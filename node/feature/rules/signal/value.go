@@ -32,7 +32,8 @@ func Parse(def any, text string) (any, error) {
 	return text, rule.CheckValue(text)
 }
 
-// decode extracts a signal's value from a payload. An empty payload, which deletes a retained message, gives the default.
+// decode extracts a signal's value from a payload. An empty payload, which deletes a retained message,
+// gives the default.
 func decode(s workload.Signal, payload []byte) (any, error) {
 	switch {
 	case len(payload) == 0:

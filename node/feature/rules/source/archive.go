@@ -65,9 +65,11 @@ type archive struct {
 	paths map[string]bool
 }
 
-// fetch downloads an archive. It returns nil if the archive still has the given ETag. Its errors omit the URL, which may
-// contain a token.
-func fetch(ctx context.Context, transport http.RoundTripper, from workload.Source, credentials, etag string) (*archive, error) {
+// fetch downloads an archive. It returns nil if the archive still has the given ETag. Its errors omit the URL, which
+// may contain a token.
+func fetch(
+	ctx context.Context, transport http.RoundTripper, from workload.Source, credentials, etag string,
+) (*archive, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTime)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, from.URL, nil)
@@ -143,9 +145,12 @@ func (a *archive) unpack(body io.Reader, dir string) error {
 }
 
 func (a *archive) readEntries(content *io.LimitedReader, dir string) error {
-	entries, form := tar.NewReader(content), multipart.NewWriter(&a.form)
+	entries := tar.NewReader(content)
+	form := multipart.NewWriter(&a.form)
 	a.boundary = form.Boundary()
-	root, files, end := "", 0, content.N-trailer
+	root := ""
+	files := 0
+	end := content.N - trailer
 	for {
 		h, err := entries.Next()
 		switch {
@@ -168,7 +173,8 @@ func (a *archive) readEntries(content *io.LimitedReader, dir string) error {
 		}
 		top, name, nested := strings.Cut(h.Name, "/")
 		if !nested && h.Typeflag != tar.TypeDir || root != "" && top != root {
-			return errors.New("the archive must have a single top-level directory, as with `git archive --prefix=NAME/`")
+			return errors.New("the archive must have a single top-level directory, " +
+				"as with `git archive --prefix=NAME/`")
 		}
 		root = top
 		name, inside := strings.CutPrefix(name, strings.TrimPrefix(dir+"/", "/"))
@@ -178,7 +184,8 @@ func (a *archive) readEntries(content *io.LimitedReader, dir string) error {
 		case h.Typeflag != tar.TypeReg || !fs.ValidPath(name) || len(name) > deploy.MaxPath:
 			return fmt.Errorf("%.100q in the archive is a link, a special file or an invalid path", h.Name)
 		case files == deploy.MaxFiles || h.Size > api.MaxUpload-int64(a.form.Len()):
-			return fmt.Errorf("the app has more than %d files or %d MiB: select its directory with --path", deploy.MaxFiles, api.MaxUpload>>20)
+			return fmt.Errorf("the app has more than %d files or %d MiB: select its directory with --path",
+				deploy.MaxFiles, api.MaxUpload>>20)
 		}
 		files++
 		for at := name; !a.paths[at]; at = path.Dir(at) {
@@ -210,7 +217,8 @@ func (a *archive) checkMounts(app workload.App) error {
 			name, own := strings.CutPrefix(m.Source+"/", path.Join(deploy.AppsDir, app.Name)+"/")
 			above := !own && strings.HasPrefix(m.Source+"/", deploy.AppsDir+"/") // such as ../common
 			if m.Type == workload.MountBind && (above || own && a.paths[path.Clean(name)]) {
-				return api.Invalidf("service %s mounts a part of the repository at %s, which would be empty on the nodes", s.Name, m.Target).
+				return api.Invalidf("service %s mounts a part of the repository at %s, "+
+					"which would be empty on the nodes", s.Name, m.Target).
 					WithHint("use a path below the Compose file's directory that the app has not mounted from a node before")
 			}
 		}

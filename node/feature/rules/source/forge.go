@@ -29,7 +29,9 @@ func addresses(from workload.Source, branch string) ([]string, error) {
 	repository, clone := strings.CutSuffix(strings.Trim(u.Path, "/"), ".git")
 	parts := strings.Split(repository, "/")
 	github := u.Host == "github.com"
-	switch isArchive := archivePath.MatchString(u.Path) || u.RawQuery != "" || len(parts) < 2 || github && len(parts) > 2; {
+	notRepository := len(parts) < 2 || github && len(parts) > 2
+	isArchive := archivePath.MatchString(u.Path) || u.RawQuery != "" || notRepository
+	switch {
 	case isArchive && branch == "":
 		return []string{from.URL}, nil
 	case isArchive:
@@ -60,7 +62,9 @@ func addresses(from workload.Source, branch string) ([]string, error) {
 }
 
 // find reads a new source, and returns it with the URL that serves its archive.
-func (s *syncer) find(ctx context.Context, name string, from workload.Source, branch string) (workload.Source, *commit, error) {
+func (s *syncer) find(
+	ctx context.Context, name string, from workload.Source, branch string,
+) (workload.Source, *commit, error) {
 	list, failure := addresses(from, branch)
 	given := from.Redacted()
 	for _, from.URL = range list {
@@ -74,7 +78,8 @@ func (s *syncer) find(ctx context.Context, name string, from workload.Source, br
 		}
 	}
 	if failure == nil {
-		failure = api.Invalidf("found no archive, and no Gitea or GitLab repository with this branch, at %s", given).WithHint(fetchHint)
+		failure = api.Invalidf("found no archive, and no Gitea or GitLab repository with this branch, at %s", given).
+			WithHint(fetchHint)
 	}
 	return from, nil, failure
 }

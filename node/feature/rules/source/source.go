@@ -37,7 +37,8 @@ const (
 	// defaultEvery and minEvery apply to Source.Every.
 	defaultEvery, minEvery = topology.Duration(5 * time.Minute), topology.Duration(10 * time.Second)
 	maxURL                 = 2048
-	fetchHint              = "check the repository's URL, --branch and --path; a private repository needs --secret with a token that may read it (on GitLab, with the scope read_api)"
+	fetchHint              = "check the repository's URL, --branch and --path; " +
+		"a private repository needs --secret with a token that may read it (on GitLab, with the scope read_api)"
 )
 
 // Request names an app and its source.
@@ -48,13 +49,14 @@ type Request struct {
 	Branch string `query:"branch"`
 	// Pull resolves the tags of the images in their registries again.
 	Pull bool `query:"pull"`
-	// Conflicts is "overwrite" or "keep" for the files that have changed in both the repository and the cluster. It does not
-	// apply to later commits.
+	// Conflicts is "overwrite" or "keep" for the files that have changed in both the repository and the cluster. It
+	// does not apply to later commits.
 	Conflicts string `query:"conflicts"`
 	// Overwrite and Keep make that choice for single files or directories, relative to the Compose file.
 	Overwrite []string `query:"overwrite"`
 	Keep      []string `query:"keep"`
-	// Remove selects where the files that the repository no longer has are removed. "." selects all. Later commits remove none.
+	// Remove selects where the files that the repository no longer has are removed. "." selects all. Later
+	// commits remove none.
 	Remove []string `query:"remove"`
 }
 
@@ -92,13 +94,18 @@ type version struct {
 
 // Serve adds the operation Follow and the built-in rule APP/sync.
 func Serve(h *feature.Host, t *action.Table) {
-	serve(h, t, &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10})
+	serve(h, t, &http.Transport{
+		Proxy:                  http.ProxyFromEnvironment,
+		DisableKeepAlives:      true,
+		MaxResponseHeaderBytes: 64 << 10,
+	})
 }
 
 func serve(h *feature.Host, t *action.Table, transport http.RoundTripper) {
 	s := &syncer{h: h, transport: transport, turn: make(chan struct{}, 1), paused: map[string]time.Time{}}
 	op.Handle(h.Router, Follow, s.follow)
-	t.Do[doSync], t.Builtins = s.syncWithHint, append(t.Builtins, s.rules)
+	t.Do[doSync] = s.syncWithHint
+	t.Builtins = append(t.Builtins, s.rules)
 }
 
 func (s *syncer) rules() (out []action.Builtin) {
@@ -115,17 +122,22 @@ func (s *syncer) rules() (out []action.Builtin) {
 
 // normalized validates a requested source and applies the defaults.
 func normalized(from workload.Source) (workload.Source, error) {
-	from.Path, from.Every, from.Digest = path.Clean(from.Path), cmp.Or(from.Every, defaultEvery), ""
+	from.Path = path.Clean(from.Path)
+	from.Every = cmp.Or(from.Every, defaultEvery)
+	from.Digest = ""
 	switch u, err := url.Parse(from.URL); {
 	case err != nil || u.Scheme != "https" || u.Host == "" || len(from.URL) > maxURL:
 		return from, api.Invalidf("invalid URL: must be the HTTPS address of a repository or a tar archive").
 			WithHint("use an address such as https://git.example.org/team/ops")
 	case u.User != nil:
-		return from, api.Invalidf("the URL must not contain credentials").WithHint("store them with `piccolo secret create`, and use --secret")
+		return from, api.Invalidf("the URL must not contain credentials").
+			WithHint("store them with `piccolo secret create`, and use --secret")
 	case !fs.ValidPath(from.Path) || len(from.Path) > deploy.MaxPath:
-		return from, api.Invalidf("invalid path %q: must be a directory in the repository, such as apps/shop", topology.Shorten(from.Path))
+		return from, api.Invalidf("invalid path %q: must be a directory in the repository, such as apps/shop",
+			topology.Shorten(from.Path))
 	case from.Every < minEvery:
-		return from, api.Invalidf("invalid interval %s: must be at least %s", time.Duration(from.Every), time.Duration(minEvery))
+		return from, api.Invalidf("invalid interval %s: must be at least %s",
+			time.Duration(from.Every), time.Duration(minEvery))
 	}
 	if from.Path == "." {
 		from.Path = ""
@@ -164,12 +176,15 @@ func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api
 		return d, err
 	}
 	notes := append(deploy.Notes(c.Warnings, ""), c.undelivered...)
-	if _, err := s.h.Cluster.Deployable(ctx, committer(r.App, from), app); err != nil { // such as for an external secret
-		notes = append(notes, "this deploy uses your rights, which later commits do not have: "+api.Classify(err).Message)
+	// Such as for an external secret.
+	if _, err := s.h.Cluster.Deployable(ctx, committer(r.App, from), app); err != nil {
+		notes = append(notes, "this deploy uses your rights, "+
+			"which later commits do not have: "+api.Classify(err).Message)
 	}
 	app, adapted := s.h.Planner().Adapt(app)
 	notes = append(notes, s.h.APIHooks.WarningsFor(p, app)...)
-	if app, d.Changed, err = s.h.Deployer().PutApp(ctx, app, apps.Change{By: p.String(), Reason: c.reason, Source: &from}); err != nil {
+	change := apps.Change{By: p.String(), Reason: c.reason, Source: &from}
+	if app, d.Changed, err = s.h.Deployer().PutApp(ctx, app, change); err != nil {
 		return d, err
 	}
 	d = s.h.Cluster.Deployment(app, d.Changed)
@@ -185,7 +200,9 @@ func (s *syncer) syncWithHint(ctx context.Context, call action.Call) (string, er
 		return done, err
 	}
 	e := *api.Classify(err)
-	e.Message, e.Hint, e.Err = e.Message+"; "+e.Hint, "", err
+	e.Message = e.Message + "; " + e.Hint
+	e.Hint = ""
+	e.Err = err
 	return done, &e
 }
 
@@ -197,7 +214,8 @@ func (s *syncer) sync(ctx context.Context, call action.Call) (string, error) {
 	} else if record.Stopped || record.Source == nil {
 		return "", nil
 	}
-	from, etag := *record.Source, ""
+	from := *record.Source
+	etag := ""
 	if last, ok := s.etags.Load(name); ok && last.(version).source == from {
 		etag = last.(version).etag
 	}
@@ -206,7 +224,8 @@ func (s *syncer) sync(ctx context.Context, call action.Call) (string, error) {
 		return "", err
 	}
 	next := from
-	if next.Digest = c.digest; next == from {
+	next.Digest = c.digest
+	if next == from {
 		s.etags.Store(name, version{next, c.etag})
 		return "", nil
 	}
@@ -215,14 +234,16 @@ func (s *syncer) sync(ctx context.Context, call action.Call) (string, error) {
 	if err == nil {
 		app, notes = s.h.Planner().Adapt(app)
 		change := call.Change(c.reason)
-		change.From, change.Source = &from, &next
+		change.From = &from
+		change.Source = &next
 		app, _, err = s.h.Deployer().PutApp(ctx, app, change)
 	}
 	if err != nil {
 		return "", c.failed(err)
 	}
 	s.etags.Store(name, version{next, c.etag})
-	return fmt.Sprintf("revision %d: %s", app.Revision, strings.Join(slices.Concat([]string{c.reason}, notes, c.undelivered), "; ")), nil
+	details := slices.Concat([]string{c.reason}, notes, c.undelivered)
+	return fmt.Sprintf("revision %d: %s", app.Revision, strings.Join(details, "; ")), nil
 }
 
 // commit is the app that an archive describes.
@@ -237,7 +258,8 @@ type commit struct {
 // failed adds the commit to the message of an error.
 func (c *commit) failed(err error) error {
 	e := *api.Classify(err)
-	e.Message, e.Err = c.reason+": "+e.Message, err
+	e.Message = c.reason + ": " + e.Message
+	e.Err = err
 	return &e
 }
 
@@ -248,7 +270,8 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 	}
 	secret, err := s.h.File(workload.KindSecret, from.Secret)
 	if err != nil && from.Secret != "" {
-		return nil, api.Invalidf("secret %q not found", topology.Shorten(from.Secret)).WithHint("run `piccolo secret create` first")
+		return nil, api.Invalidf("secret %q not found", topology.Shorten(from.Secret)).
+			WithHint("run `piccolo secret create` first")
 	}
 	select {
 	case s.turn <- struct{}{}:
@@ -291,7 +314,8 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 	app, files := c.WithoutFirstContents()
 	parts := []any{app, files}
 	for _, w := range c.Writable {
-		if digest := w.Files.Digest(); digest != tree.Empty().Digest() { // a missing path is listed only until it is deployed
+		// A missing path is listed only until it is deployed.
+		if digest := w.Files.Digest(); digest != tree.Empty().Digest() {
 			parts = append(parts, w.Name, digest)
 		}
 	}
@@ -380,7 +404,9 @@ func (s *syncer) try(ctx context.Context, p auth.Principal, c *commit) error {
 }
 
 // prepare stores the configs and secrets of a commit as p, and returns its app if p may deploy it.
-func (s *syncer) prepare(ctx context.Context, p auth.Principal, c *commit, choices deploy.Choices) (workload.App, error) {
+func (s *syncer) prepare(
+	ctx context.Context, p auth.Principal, c *commit, choices deploy.Choices,
+) (workload.App, error) {
 	deliveries := deploy.DeliveriesOn(s.h.Router, p, choices)
 	deliveries.Command = "piccolo deploy --from" // a deploy of the file would end the following
 	if err := deliveries.Plan(ctx, &c.Result); err != nil {
@@ -393,7 +419,8 @@ func (s *syncer) prepare(ctx context.Context, p auth.Principal, c *commit, choic
 	put := func(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
 		save := putOf(kind)
 		// Try a dry run first, or each retry of a refused commit would add audit entries.
-		if f, err := save.Run(ctx, s.h.Router, p, api.FileRequest{Name: name, File: in, DryRun: true}); err != nil || !f.Changed {
+		dryRun := api.FileRequest{Name: name, File: in, DryRun: true}
+		if f, err := save.Run(ctx, s.h.Router, p, dryRun); err != nil || !f.Changed {
 			return f, err
 		}
 		return save.Run(ctx, s.h.Router, p, api.FileRequest{Name: name, File: in})

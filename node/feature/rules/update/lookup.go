@@ -45,7 +45,8 @@ func (u *updater) lookup(ctx context.Context, ref workload.ImageRef) (workload.I
 	ref.Digest = known.Digest
 	image, err := u.resolve(ctx, ref)
 	if err == nil && image.Digest == known.Digest { // the registry only confirmed the digest
-		image.Platforms, image.Builds = known.Platforms, known.Builds
+		image.Platforms = known.Platforms
+		image.Builds = known.Builds
 	}
 
 	next := answer{image: image, err: err}

@@ -47,7 +47,8 @@ func (u *updater) latest(tag string) (sighting, bool) {
 // ask refreshes the sighting of a tag, unless the last request was too recent. It downloads the manifest and writes to
 // the store only if the digest has changed. The caller must hold u.mu.
 func (u *updater) ask(ctx context.Context, w records.Writer, ref workload.ImageRef, manual bool) error {
-	tag, start := ref.Tagged(), time.Now()
+	tag := ref.Tagged()
+	start := time.Now()
 	last := u.asked[tag]
 	if !manual && start.Before(last.next) {
 		return last.err
@@ -64,7 +65,8 @@ func (u *updater) ask(ctx context.Context, w records.Writer, ref workload.ImageR
 	if have, ok := u.latest(tag); err == nil && (!ok || have.Image.Digest != image.Digest) {
 		seen := sighting{Image: image, Since: u.h.Now().UTC()}
 		if u.h.Images().SameImage(have.Image, image) {
-			if seen.Rejected = have.Rejected; ok {
+			seen.Rejected = have.Rejected
+			if ok {
 				seen.Since = have.Since
 			}
 		}

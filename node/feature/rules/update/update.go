@@ -47,8 +47,14 @@ func serve(h *feature.Host, t *action.Table) *updater {
 	u.resolve = func(ctx context.Context, r workload.ImageRef) (workload.Image, error) {
 		return h.Images().Resolve(ctx, r)
 	}
-	u.seen = feature.Open[sighting](h, records.Kind{Prefix: "sightings", Tag: "sighting", Noun: "followed image", Format: 2})
-	t.Do[workload.DoUpdate], t.Do[workload.DoCheck] = u.act, u.act
+	u.seen = feature.Open[sighting](h, records.Kind{
+		Prefix: "sightings",
+		Tag:    "sighting",
+		Noun:   "followed image",
+		Format: 2,
+	})
+	t.Do[workload.DoUpdate] = u.act
+	t.Do[workload.DoCheck] = u.act
 	op.Handle(h.Router, Check, u.check)
 	op.Handle(h.Router, Pull, u.pull)
 	h.Alerts(u.alerts)
@@ -60,7 +66,8 @@ func serve(h *feature.Host, t *action.Table) *updater {
 func (u *updater) followed(s workload.Service) (workload.ImageRef, bool) {
 	ref, err := workload.ParseImageRef(s.Spec.Image)
 	pinned, known := u.h.Images().FindImage(ref.Tagged())
-	local := s.Spec.PullPolicy == workload.PullNever || strings.HasPrefix(s.Spec.Image, "localhost/") || known && pinned.Registry == ""
+	local := s.Spec.PullPolicy == workload.PullNever || strings.HasPrefix(s.Spec.Image, "localhost/") ||
+		known && pinned.Registry == ""
 	return ref, err == nil && ref.Tag != "" && !local
 }
 
@@ -85,23 +92,28 @@ func (u *updater) act(ctx context.Context, c action.Call) (string, error) {
 			continue
 		}
 		err := u.ask(ctx, c.Writer, ref, c.Manual && !asked[tag])
-		if asked[tag] = true; err != nil {
+		asked[tag] = true
+		if err != nil {
 			failed[r.Service] = err
 			continue
 		}
 		s, ok := u.latest(tag)
-		switch v, now := u.judge(c.App, r.Service, s), u.h.Now(); {
+		v := u.judge(c.App, r.Service, s)
+		now := u.h.Now()
+		switch {
 		case !ok || v.current:
 			outcomes = append(outcomes, tag+" has no new image")
 		case v.rejected:
 			outcomes = append(outcomes, tag+" has no new image since the one that was rolled back")
 		case r.Do == workload.DoCheck || r.Wait > 0 && v.tried.IsZero() && now.Sub(s.Since) < time.Duration(r.Wait):
-			outcomes = append(outcomes, fmt.Sprintf("%s has had a new image since %s", tag, s.Since.Format(time.RFC3339)))
+			outcomes = append(outcomes, fmt.Sprintf("%s has had a new image since %s",
+				tag, s.Since.Format(time.RFC3339)))
 		case v.misses == 0:
 			wanted[r.Service] = s.Image
 		case !c.Manual && now.Before(v.retryAt()):
 		case oldest.IsZero() || v.tried.Before(oldest):
-			again, oldest = map[string]workload.Image{r.Service: s.Image}, v.tried
+			again = map[string]workload.Image{r.Service: s.Image}
+			oldest = v.tried
 		case v.tried.Equal(oldest):
 			again[r.Service] = s.Image
 		}
@@ -120,7 +132,9 @@ func (u *updater) act(ctx context.Context, c action.Call) (string, error) {
 }
 
 // adopt creates one revision in which services have the wanted images. It moves those that no node can run to failed.
-func (u *updater) adopt(ctx context.Context, c action.Call, wanted map[string]workload.Image, failed action.Failures) (string, error) {
+func (u *updater) adopt(
+	ctx context.Context, c action.Call, wanted map[string]workload.Image, failed action.Failures,
+) (string, error) {
 	next := c.App.Clone()
 	var changes []string
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
@@ -146,7 +160,8 @@ func (u *updater) adopt(ctx context.Context, c action.Call, wanted map[string]wo
 	}
 	reason := "update " + strings.Join(changes, ", ")
 	change := c.Change(reason)
-	change.Code, change.Tags = workload.ReasonImageUpdate, slices.Collect(maps.Values(tags))
+	change.Code = workload.ReasonImageUpdate
+	change.Tags = slices.Collect(maps.Values(tags))
 	next, _, err := u.h.Deployer().ReviseApp(ctx, c.App.Name, change, func(app *workload.App) error {
 		if record, _, _ := u.h.Rollout(app.Name); app.Revision != c.App.Revision || record.Stopped {
 			return action.Later("the app has just changed")
@@ -160,7 +175,8 @@ func (u *updater) adopt(ctx context.Context, c action.Call, wanted map[string]wo
 	return fmt.Sprintf("revision %d: %s", next.Revision, reason), nil
 }
 
-// mayUpdate returns an error during an upgrade or a rollout of the app. Only a manual update runs beside that of another app.
+// mayUpdate returns an error during an upgrade or a rollout of the app. Only a manual update runs beside that
+// of another app.
 func (u *updater) mayUpdate(name string, manual bool) error {
 	if u.h.Upgrading() {
 		return action.Later("the cluster is being upgraded")
@@ -170,7 +186,8 @@ func (u *updater) mayUpdate(name string, manual bool) error {
 		case own && s.RollingOut():
 			return action.Later("the app is being rolled out")
 		case own && s.Rollout.Paused():
-			return fmt.Errorf("revision %d has failed and is paused: deploy the app again, or roll it back", s.Record.Revision)
+			return fmt.Errorf("revision %d has failed and is paused: deploy the app again, or roll it back",
+				s.Record.Revision)
 		case !manual && s.RollingOut() && !s.Record.Stopped && s.App.IsImageUpdate():
 			return action.Later("another app is being updated")
 		}
@@ -193,9 +210,13 @@ func (u *updater) alerts() (out []workload.Alert) {
 			ref, followed := u.followed(service)
 			if s, ok := u.latest(ref.Tagged()); ok && followed && u.judge(app, service.Name, s).available() {
 				out = append(out, workload.Alert{
-					ID: app.Name + "." + service.Name, Kind: "UpdateAvailable", App: app.Name, Severity: workload.SeverityInfo,
-					Message: fmt.Sprintf("service %s/%s: %s has a new image, %.19s", app.Name, service.Name, ref.Tagged(), s.Image.Digest),
-					Hint:    fmt.Sprintf("run `piccolo app update %s/%s` to deploy it now", app.Name, service.Name),
+					ID:       app.Name + "." + service.Name,
+					Kind:     "UpdateAvailable",
+					App:      app.Name,
+					Severity: workload.SeverityInfo,
+					Message: fmt.Sprintf("service %s/%s: %s has a new image, %.19s",
+						app.Name, service.Name, ref.Tagged(), s.Image.Digest),
+					Hint: fmt.Sprintf("run `piccolo app update %s/%s` to deploy it now", app.Name, service.Name),
 				})
 			}
 		}
@@ -211,7 +232,9 @@ func (u *updater) tidy(ctx context.Context, w records.Writer) (again time.Durati
 	if !hasRules && !slices.ContainsFunc(u.h.Apps(), u.wasRolledBack) {
 		return 0
 	}
-	all, tags, used := u.h.Apps(), map[string]bool{}, map[string]bool{}
+	all := u.h.Apps()
+	tags := map[string]bool{}
+	used := map[string]bool{}
 	rejected := map[string][]string{}
 	for _, app := range all {
 		for _, s := range app.Services {
@@ -230,7 +253,8 @@ func (u *updater) tidy(ctx context.Context, w records.Writer) (again time.Durati
 	maps.DeleteFunc(u.asked, func(tag string, _ request) bool { return !tags[tag] })
 	for _, row := range u.seen.All() {
 		var err error
-		if list := slices.Sorted(slices.Values(rejected[row.Key])); !tags[row.Value.Image.Ref] {
+		list := slices.Sorted(slices.Values(rejected[row.Key]))
+		if !tags[row.Value.Image.Ref] {
 			err = w.Commit(ctx, u.seen.Delete(row.Key, row.Revision))
 		} else if !slices.Equal(list, row.Value.Rejected) {
 			row.Value.Rejected = list
@@ -264,9 +288,11 @@ func (u *updater) revert(ctx context.Context, term store.Term, good workload.App
 	for _, s := range good.Services {
 		ref, _ := workload.ParseImageRef(s.Spec.Image)
 		pinned, _ := u.h.Images().FindImage(ref.Tagged())
-		bad, tried := pinned.Ref+"@"+pinned.Digest, failed.Service(s.Name)
+		bad := pinned.Ref + "@" + pinned.Digest
+		tried := failed.Service(s.Name)
 		old, known := u.h.Images().Image(ref)
-		if known && tried != nil && tried.Spec.Image == bad && !used[bad] && !pinned.PushedAt.After(failed.CreatedAt) {
+		triedPinned := known && tried != nil && tried.Spec.Image == bad
+		if triedPinned && !used[bad] && !pinned.PushedAt.After(failed.CreatedAt) {
 			if err := u.h.Images().PutImageInTerm(ctx, term, old); err != nil {
 				return err
 			}

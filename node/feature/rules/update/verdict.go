@@ -46,7 +46,9 @@ func (u *updater) judge(app workload.App, service string, seen sighting) verdict
 }
 
 // judgeHistory judges an image that a service does not have now. has reports whether a service has that image.
-func judgeHistory(newestFirst []workload.App, failures []workload.RolloutFailure, service string, has func(*workload.Service) bool) (v verdict) {
+func judgeHistory(
+	newestFirst []workload.App, failures []workload.RolloutFailure, service string, has func(*workload.Service) bool,
+) (v verdict) {
 	for _, a := range newestFirst {
 		if !has(a.Service(service)) {
 			continue
@@ -54,7 +56,8 @@ func judgeHistory(newestFirst []workload.App, failures []workload.RolloutFailure
 		if v.tried.IsZero() {
 			v.tried = a.CreatedAt
 		}
-		switch i := slices.IndexFunc(failures, func(f workload.RolloutFailure) bool { return f.Revision == a.Revision && f.Service != "" }); {
+		failedInService := func(f workload.RolloutFailure) bool { return f.Revision == a.Revision && f.Service != "" }
+		switch i := slices.IndexFunc(failures, failedInService); {
 		case i >= 0 && !has(a.Service(failures[i].Service)): // another image was at fault
 		case i >= 0 && !failures[i].Ran:
 			v.misses++
