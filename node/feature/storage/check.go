@@ -123,7 +123,8 @@ func check(ctx context.Context, s state, point string, dirs []string) (size int6
 	size = number(words[len(words)-2])
 	free, _, err := disk.Space(point)
 	if err == nil && free < size+spareBytes {
-		err = api.Conflictf("not enough space: %s has %s free, and needs %s", point, op.Bytes(free), op.Bytes(size+spareBytes)).
+		err = api.Conflictf("not enough space: %s has %s free, and needs %s",
+			point, op.Bytes(free), op.Bytes(size+spareBytes)).
 			WithHint("free some space, or use a larger disk")
 	}
 	return size, err

@@ -145,13 +145,16 @@ func (d *NodeDisk) findMount(numbers string, mounts []*mountinfo.Info, storage [
 	var best *mountinfo.Info
 	for _, m := range mounts {
 		// Btrfs has device numbers of its own.
-		if strconv.Itoa(m.Major)+":"+strconv.Itoa(m.Minor) != numbers && (m.FSType != "btrfs" || filepath.Base(resolve(m.Source)) != d.Device) {
+		otherNumbers := strconv.Itoa(m.Major)+":"+strconv.Itoa(m.Minor) != numbers
+		if otherNumbers && (m.FSType != "btrfs" || filepath.Base(resolve(m.Source)) != d.Device) {
 			continue
 		}
 		if best == nil || len(m.Root) < len(best.Root) {
 			best = m
 		}
-		d.Storage = d.Storage || slices.ContainsFunc(storage, func(dir string) bool { return mountOf(mounts, dir) == m })
+		d.Storage = d.Storage || slices.ContainsFunc(storage, func(dir string) bool {
+			return mountOf(mounts, dir) == m
+		})
 	}
 	if best == nil {
 		return false
@@ -168,7 +171,8 @@ func (d NodeDisk) measured(guard *hostpath.Guard) NodeDisk {
 	out, err := hostpath.Call(guard, d.Mount, func() (NodeDisk, error) {
 		free, size, err := disk.Space(d.Mount)
 		out := d
-		out.Size, out.Used = size, size-free
+		out.Size = size
+		out.Used = size - free
 		return out, err
 	})
 	if err != nil {

@@ -85,5 +85,6 @@ func kernelErrors(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
 	since := fmt.Sprintf("--since=-%.0fs", errorsLast.Seconds())
-	return run(ctx, "journalctl", "--dmesg", "--quiet", "--priority=err", "--output=cat", "--reverse", "--lines=2000", since)
+	return run(ctx, "journalctl",
+		"--dmesg", "--quiet", "--priority=err", "--output=cat", "--reverse", "--lines=2000", since)
 }

@@ -65,7 +65,8 @@ func ServeNode(n *feature.Node) {
 			n.Report(name, reportOf(s, disks))
 			if len(s.outdated()) > 0 {
 				if _, err := privileged(ctx, n, Step{Do: doRemember}); err != nil && ctx.Err() == nil {
-					n.Logger.Warn("cannot copy the node's identity; it may be unable to report a missing disk", "error", err)
+					n.Logger.Warn("cannot copy the node's identity; it may be unable to report a missing disk",
+						"error", err)
 				}
 			}
 			if s.tmpOnCard() {
@@ -111,7 +112,8 @@ func reportOf(s state, disks []NodeDisk) *report {
 func faulty(disks []NodeDisk) (out []NodeDisk) {
 	for _, d := range disks {
 		if d.faults() != nil {
-			d.Size, d.Used = 0, 0
+			d.Size = 0
+			d.Used = 0
 			out = append(out, d)
 		}
 	}

@@ -57,7 +57,12 @@ type state struct {
 }
 
 func readState(dir string) state {
-	s := state{current: read(dir, "current"), next: read(dir, "next"), old: read(dir, "old"), failure: read(dir, "failure")}
+	s := state{
+		current: read(dir, "current"),
+		next:    read(dir, "next"),
+		old:     read(dir, "old"),
+		failure: read(dir, "failure"),
+	}
 	if dirs := read(dir, "dirs"); dirs != "" {
 		s.dirs = strings.Split(dirs, "\n")
 	}
@@ -76,8 +81,8 @@ func (s state) attached() bool {
 	})
 }
 
-// Absent returns an error if dataDir was moved to a disk that this machine has not mounted yet. The directory then looks
-// like that of a machine without a cluster.
+// Absent returns an error if dataDir was moved to a disk that this machine has not mounted yet. The directory then
+// looks like that of a machine without a cluster.
 func Absent(dataDir string) error { return readState(stateDir).absent(resolve(dataDir)) }
 
 func (s state) absent(dataDir string) error {
@@ -148,7 +153,8 @@ func Main(ctx context.Context, argument, dataDir string) (out StorageMove, err e
 		return s.move(ctx, step)
 	case DoVerify:
 		if !s.attached() || diskOf(s.current) != resolve(filepath.Clean(step.Disk)) {
-			err = api.Conflictf("the storage was not moved to %s: %s", step.Disk, cmp.Or(s.failure, "run `journalctl -u piccolo-storage` on the board for the reason"))
+			err = api.Conflictf("the storage was not moved to %s: %s",
+				step.Disk, cmp.Or(s.failure, "run `journalctl -u piccolo-storage` on the board for the reason"))
 		}
 	case doCancel:
 		err = s.cancel()
@@ -235,7 +241,10 @@ func install(ctx context.Context, dirs []string) error {
 		return err
 	}
 	fill := strings.NewReplacer("@DIRS@", strings.Join(quoted, " "), "@PROGRAM@", unit.Quote(program, true))
-	err = errors.Join(unit.Add(ctx, "piccolo-storage-guard.service", []byte(fill.Replace(guard))), unit.Add(ctx, "piccolo-storage.service", []byte(fill.Replace(service))))
+	err = errors.Join(
+		unit.Add(ctx, "piccolo-storage-guard.service", []byte(fill.Replace(guard))),
+		unit.Add(ctx, "piccolo-storage.service", []byte(fill.Replace(service))),
+	)
 	if err != nil {
 		return err
 	}
@@ -274,7 +283,8 @@ func (s state) deleteOld(ctx context.Context) error {
 // outdated returns the identityFiles that differ from their copies.
 func (s state) outdated() []string {
 	return slices.DeleteFunc(slices.Clone(identityFiles), func(name string) bool {
-		return s.current == "" || s.dirs == nil || slices.Contains([]string{"", read(identityDir, name)}, read(s.dirs[0], name))
+		return s.current == "" || s.dirs == nil ||
+			slices.Contains([]string{"", read(identityDir, name)}, read(s.dirs[0], name))
 	})
 }
 
@@ -317,7 +327,11 @@ func notify(ctx context.Context, dir, point string) error {
 	var calls sync.WaitGroup
 	for i, address := range masters {
 		calls.Go(func() {
-			conn, err := client.NewHTTP(client.HTTPOptions{Server: "https://" + address, TLS: config, Timeout: masterconn.CallTimeout})
+			conn, err := client.NewHTTP(client.HTTPOptions{
+				Server:  "https://" + address,
+				TLS:     config,
+				Timeout: masterconn.CallTimeout,
+			})
 			if err == nil {
 				defer conn.Close()
 				_, err = Missing.Call(ctx, conn, MissingDisk{Node: m.ID, Disk: point})

@@ -63,7 +63,10 @@ type MissingDisk struct {
 
 // Get asks a node for its disks.
 var Get = op.Op[string, NodeStorage]{
-	ID: "getNodeStorage", Route: "GET /api/v1/nodes/{name}/storage", Summary: "list a node's disks", Needs: auth.NodesRead,
+	ID:      "getNodeStorage",
+	Route:   "GET /api/v1/nodes/{name}/storage",
+	Summary: "list a node's disks",
+	Needs:   auth.NodesRead,
 }
 
 // Move checks a disk, and starts the reboot during which the node moves its storage there.
@@ -191,7 +194,8 @@ func (s *server) move(ctx context.Context, p auth.Principal, q StorageRequest) (
 // stillPending adds to an error that the node may yet move its storage.
 func stillPending(node string, err error) error {
 	e := *api.Classify(err)
-	return e.WithHint("the node may still be copying, or will copy at its next boot: run `piccolo node storage %s`, and add --cancel to prevent that", node)
+	return e.WithHint("the node may still be copying, or will copy at its next boot: "+
+		"run `piccolo node storage %s`, and add --cancel to prevent that", node)
 }
 
 func (s *server) alerts() (out []workload.Alert) {
@@ -205,8 +209,9 @@ func (s *server) alerts() (out []workload.Alert) {
 		}
 		out = append(out, workload.Alert{
 			Kind: "StorageMissing", Node: nodes[i].ID, Severity: workload.SeverityError,
-			Message: nodes[i].Name + " cannot start: the disk at " + last.disk + ", which holds its storage, is missing",
-			Hint:    "connect the disk, and check its cable and power; the node then starts by itself",
+			Message: nodes[i].Name + " cannot start: " +
+				"the disk at " + last.disk + ", which holds its storage, is missing",
+			Hint: "connect the disk, and check its cable and power; the node then starts by itself",
 		})
 		return true
 	})
@@ -223,11 +228,13 @@ func (r report) alerts(n topology.Node) (out []workload.Alert) {
 		hint := "run " + workload.SSHCommand(n.IP, "dmesg") + ", check the disk's cable and power, " +
 			"and back up its volumes; a check with fsck resets the file system's count"
 		if d.WornOut {
-			hint = "move the storage to another disk with `piccolo node storage " + n.Name + " DIR`, or replace the board"
+			hint = "move the storage to another disk with `piccolo node storage " + n.Name +
+				" DIR`, or replace the board"
 		}
 		out = append(out, workload.Alert{
 			ID: n.ID + "-" + d.Device, Kind: "DiskErrors", Node: n.ID, Severity: workload.SeverityWarning, Hint: hint,
-			Message: "disk " + d.Device + " (" + cmp.Or(d.Mount, "not mounted") + ") has a problem: " + strings.Join(d.faults(), ", "),
+			Message: "disk " + d.Device + " (" + cmp.Or(d.Mount, "not mounted") + ") has a problem: " +
+				strings.Join(d.faults(), ", "),
 		})
 	}
 	if r.Dropped != "" {

@@ -10,7 +10,8 @@ import (
 	"piccolo.io/piccolo/node/host/unit"
 )
 
-// tmpDropIn makes Podman's service stage downloads and exports in its storage. The default, /var/tmp, stays on the card.
+// tmpDropIn makes Podman's service stage downloads and exports in its storage. The default, /var/tmp,
+// stays on the card.
 const tmpDropIn = "/etc/systemd/system/podman.service.d/piccolo-storage.conf"
 
 // tmpSettings takes the quoted assignment of TMPDIR.
