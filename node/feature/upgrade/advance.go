@@ -21,12 +21,14 @@ func (c cluster) advance(u workload.Upgrade) (_ workload.Upgrade, next time.Dura
 	u.Steps = slices.Clone(u.Steps)
 	if u.Epoch != c.epoch {
 		u = c.resume(u)
-		u.State, u.Message = workload.UpgradePaused, "the masters were restored or recovered"
+		u.State = workload.UpgradePaused
+		u.Message = "the masters were restored or recovered"
 	}
 	for i, before := range u.Steps {
 		s := c.advanceStep(u, before)
 		if s.State == workload.StepFailed && before.State != workload.StepFailed {
-			u.State, u.Message = workload.UpgradeStopped, s.Name+": "+s.Message
+			u.State = workload.UpgradeStopped
+			u.Message = s.Name + ": " + s.Message
 		}
 		u.Steps[i] = s
 	}
@@ -59,15 +61,19 @@ func (c cluster) advanceStep(u workload.Upgrade, s workload.UpgradeStep) workloa
 	_, belongs := c.board(s.Node)
 	switch p := c.progress(u, s); {
 	case !belongs:
-		s.State, s.Message = workload.StepSkipped, "the node has left the cluster"
+		s.State = workload.StepSkipped
+		s.Message = "the node has left the cluster"
 	case p.State == workload.StepDone:
-		s.State, s.Message = workload.StepDone, ""
+		s.State = workload.StepDone
+		s.Message = ""
 	case s.State == workload.StepFailed:
 		return s
 	case p.State == workload.StepFailed:
-		s.State, s.Message = workload.StepFailed, p.Message
+		s.State = workload.StepFailed
+		s.Message = p.Message
 	case s.State == workload.StepInstalling && !c.now.Before(deadline(u, s)):
-		s.State, s.Message = workload.StepFailed, "timed out waiting for the node to report the result"
+		s.State = workload.StepFailed
+		s.Message = "timed out waiting for the node to report the result"
 	default:
 		return s
 	}
@@ -87,7 +93,8 @@ func (c cluster) startNext(u workload.Upgrade) workload.Upgrade {
 		}
 		s := &u.Steps[i]
 		// Skip a lost sub: it may be down for days, and the other nodes do not depend on it.
-		if b, _ := c.board(s.Node); b.Lost() && b.Role != topology.RoleMaster && c.now.Sub(b.LostAt()) >= workload.TroublePatience {
+		b, _ := c.board(s.Node)
+		if b.Lost() && b.Role != topology.RoleMaster && c.now.Sub(b.LostAt()) >= workload.TroublePatience {
 			s.State = workload.StepSkipped
 			s.Message = lostMessage
 			s.EndedAt = c.now
@@ -105,15 +112,22 @@ func (c cluster) startNext(u workload.Upgrade) workload.Upgrade {
 // until one node has succeeded, and the leader goes after the other masters.
 func (c cluster) nextStep(u workload.Upgrade) int {
 	waiting := func(also func(workload.UpgradeStep) bool) int {
-		return slices.IndexFunc(u.Steps, func(s workload.UpgradeStep) bool { return s.State == workload.StepWaiting && also(s) })
+		return slices.IndexFunc(u.Steps, func(s workload.UpgradeStep) bool {
+			return s.State == workload.StepWaiting && also(s)
+		})
 	}
 	first := waiting(func(workload.UpgradeStep) bool { return true })
 	sub := waiting(func(s workload.UpgradeStep) bool { return s.Role == topology.RoleSub })
 	switch {
-	case sub >= 0 && !slices.ContainsFunc(u.Steps, func(s workload.UpgradeStep) bool { return s.State == workload.StepDone }) && !u.Back:
+	case sub >= 0 &&
+		!slices.ContainsFunc(u.Steps, func(s workload.UpgradeStep) bool {
+			return s.State == workload.StepDone
+		}) && !u.Back:
 		return sub
 	case first >= 0 && u.Steps[first].Node == c.leader:
-		return max(first, waiting(func(s workload.UpgradeStep) bool { return s.Role == topology.RoleMaster && s.Node != c.leader }))
+		return max(first, waiting(func(s workload.UpgradeStep) bool {
+			return s.Role == topology.RoleMaster && s.Node != c.leader
+		}))
 	}
 	return first
 }
@@ -121,7 +135,8 @@ func (c cluster) nextStep(u workload.Upgrade) int {
 // missingMaster returns a message that names a missing master, which blocks all steps, or "" if none is missing.
 func (c cluster) missingMaster() string {
 	for _, b := range c.boards {
-		if b.Role == topology.RoleMaster && (b.Lost() || b.Seat != topology.SeatVoter && b.Seat != topology.SeatStandby) {
+		if b.Role == topology.RoleMaster &&
+			(b.Lost() || b.Seat != topology.SeatVoter && b.Seat != topology.SeatStandby) {
 			return "waiting for master " + b.Name + ", which is missing"
 		}
 	}
@@ -160,8 +175,10 @@ func (c cluster) resume(u workload.Upgrade) workload.Upgrade {
 	u.Voters = c.voters() // resuming confirms any removal of a master
 	for i, s := range u.Steps {
 		if s.State == workload.StepFailed || s.State == workload.StepInstalling && u.Epoch != c.epoch {
-			s.State, s.Message = workload.StepWaiting, ""
-			s.StartedAt, s.EndedAt = time.Time{}, time.Time{}
+			s.State = workload.StepWaiting
+			s.Message = ""
+			s.StartedAt = time.Time{}
+			s.EndedAt = time.Time{}
 			s.Attempt++
 			u.Steps[i] = s
 		}

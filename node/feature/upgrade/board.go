@@ -31,10 +31,12 @@ func (r Root) Check(o workload.UpgradeOrder, built, now time.Time) error {
 		return err
 	}
 	if o.Built.Before(built) {
-		return fmt.Errorf("%s is older than the installed version: run `piccolo upgrade back` to undo the last upgrade", o.Version)
+		return fmt.Errorf("%s is older than the installed version: run `piccolo upgrade back` to undo the last upgrade",
+			o.Version)
 	}
 	if now.Before(o.Built) {
-		return fmt.Errorf("the node's clock (%s) is earlier than the release's build time: set it with `timedatectl set-ntp true` or `date -s`", now.UTC().Format(time.DateTime))
+		return fmt.Errorf("the node's clock (%s) is earlier than the release's build time: "+
+			"set it with `timedatectl set-ntp true` or `date -s`", now.UTC().Format(time.DateTime))
 	}
 	// Space is needed for the tarball, its unpacked content and the installed copy.
 	neededBytes := map[string]int64{
@@ -43,7 +45,8 @@ func (r Root) Check(o workload.UpgradeOrder, built, now time.Time) error {
 	}
 	for dir, need := range neededBytes {
 		if free, _, err := disk.Space(r.path(dir)); err == nil && free < need+spareRoom {
-			return fmt.Errorf("/%s has %d MiB free, and the upgrade needs %d MiB: run `podman image prune --all` to free space", dir, free>>20, (need+spareRoom)>>20)
+			return fmt.Errorf("/%s has %d MiB free, and the upgrade needs %d MiB: "+
+				"run `podman image prune --all` to free space", dir, free>>20, (need+spareRoom)>>20)
 		}
 	}
 	return nil

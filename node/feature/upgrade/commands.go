@@ -18,11 +18,18 @@ import (
 func Commands() []op.Command {
 	return []op.Command{{
 		Path: "upgrade", Args: "RELEASE", Usage: "upgrade all nodes to another release, one at a time",
-		Help: "RELEASE is the directory of a signed release, or a tarball in it. Nodes fetch the release from each other. One sub " +
-			"is upgraded first, then the masters with the leader last, then the remaining subs. Containers keep running, except " +
-			"exclusive ones. If the new version fails on a node, that node rolls back automatically and the upgrade stops.",
-		Examples: []string{"piccolo upgrade dist --dry-run", "piccolo upgrade dist", "piccolo upgrade status", "piccolo upgrade back"},
-		Action:   op.Custom(runStart),
+		Help: "RELEASE is the directory of a signed release, or a tarball in it. " +
+			"Nodes fetch the release from each other. " +
+			"One sub is upgraded first, then the masters with the leader last, then the remaining subs. " +
+			"Containers keep running, except exclusive ones. " +
+			"If the new version fails on a node, that node rolls back automatically and the upgrade stops.",
+		Examples: []string{
+			"piccolo upgrade dist --dry-run",
+			"piccolo upgrade dist",
+			"piccolo upgrade status",
+			"piccolo upgrade back",
+		},
+		Action: op.Custom(runStart),
 	}, {
 		Path: "upgrade status", Usage: "show the progress of the latest upgrade",
 		Examples: []string{"piccolo upgrade status", "piccolo upgrade status -o json"},
@@ -42,14 +49,16 @@ func Commands() []op.Command {
 		Action:   op.Custom(runBack),
 	}, {
 		Path: "upgrade trust", Args: "[KEY]", Usage: "trust a release key (requires root on a master)",
-		Help: "KEY is a minisign public key, a key file, or the KEYS file of a release. Without KEY, lists the trusted keys. The " +
-			"keys built into the masters' binary are always trusted.",
+		Help: "KEY is a minisign public key, a key file, or the KEYS file of a release. " +
+			"Without KEY, lists the trusted keys. The keys built into the masters' binary are always trusted.",
 		Examples: []string{"piccolo upgrade trust dist/KEYS", "piccolo upgrade trust"},
 		Action:   op.Custom(runTrust),
 	}, {
 		Path: "upgrade distrust", Args: "ID", Usage: "stop trusting a release key (requires root on a master)",
 		Examples: []string{"piccolo upgrade distrust 6A1F0C3E9B27D485"},
-		Action:   op.Done(api.DistrustKey, "distrusted", func(id string) string { return "Key " + id + " is no longer trusted." }),
+		Action: op.Done(api.DistrustKey, "distrusted", func(id string) string {
+			return "Key " + id + " is no longer trusted."
+		}),
 	}}
 }
 
@@ -81,7 +90,8 @@ func runStart(ctx context.Context, c op.Doer, f startFlags) (none op.Output, _ e
 	if err != nil {
 		return none, api.Invalidf("%w", err)
 	}
-	request.Manifest, request.Signature = set.Raw, set.Signature
+	request.Manifest = set.Raw
+	request.Signature = set.Signature
 	request.Except = strings.FieldsFunc(strings.Join(f.Except, ","), func(r rune) bool { return r == ',' })
 	running, err := api.GetUpgrade.Call(ctx, c, op.None{})
 	if err == nil && running.State == workload.UpgradeRunning && !f.DryRun {
@@ -106,7 +116,8 @@ func runStart(ctx context.Context, c op.Doer, f startFlags) (none op.Output, _ e
 			return none, api.Invalidf("%w", err)
 		}
 	}
-	if f.DryRun || len(archs) == 0 && running.State != workload.UpgradeStopped && running.State != workload.UpgradePaused {
+	halted := running.State == workload.UpgradeStopped || running.State == workload.UpgradePaused
+	if f.DryRun || len(archs) == 0 && !halted {
 		return planPage(t, u), nil
 	}
 	t.Show(planPage(t, u))
@@ -151,7 +162,8 @@ type backFlags struct {
 func runBack(ctx context.Context, c op.Doer, f backFlags) (op.Output, error) {
 	switch u, err := api.UndoUpgrade.Call(ctx, c, api.UpgradeOptions{DryRun: f.DryRun}); {
 	case f.DryRun && isKind(err, api.KindInvalid): // the master rejected the request's only parameter
-		return op.Output{}, api.Conflictf("piccolo on this master is too old for a dry run of a rollback; nothing was changed").
+		return op.Output{}, api.Conflictf("piccolo on this master is too old for a dry run of a rollback; " +
+			"nothing was changed").
 			WithHint("run `piccolo upgrade status` to see each node's previous version")
 	case err != nil:
 		return op.Output{}, err

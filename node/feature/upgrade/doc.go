@@ -1,4 +1,5 @@
-// Package upgrade moves a cluster to another release, one node at a time, and rolls a node back if the new binary fails.
+// Package upgrade moves a cluster to another release, one node at a time, and rolls a node back if the
+// new binary fails.
 //
 // On the masters, manager.go serves the API. plan.go orders the nodes and advance.go computes the next state; both are
 // pure. The state is a single record, so any new leader can continue.

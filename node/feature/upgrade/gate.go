@@ -36,7 +36,8 @@ type gate struct {
 	Trial
 	// invocation is the systemd invocation ID of the new binary's first run.
 	invocation string
-	// healthySince is when the node last became healthy, and is valid only if healthy is set. wrong is the latest problem.
+	// healthySince is when the node last became healthy, and is valid only if healthy is set. wrong is the
+	// latest problem.
 	healthySince time.Duration
 	healthy      bool
 	wrong        string
@@ -49,9 +50,11 @@ func (g *gate) judge(s sample, at time.Duration) (passed bool, failure string) {
 		return false, failure
 	}
 	if wrong := g.defect(s); wrong != "" {
-		g.healthy, g.wrong = false, wrong
+		g.healthy = false
+		g.wrong = wrong
 	} else if !g.healthy {
-		g.healthy, g.healthySince = true, at
+		g.healthy = true
+		g.healthySince = at
 	}
 	if !g.healthy && at >= time.Duration(g.Gate.Timeout) { // too late to stay healthy for long enough
 		return false, g.wrong
@@ -91,7 +94,8 @@ func (g *gate) defect(s sample) string {
 	case s.version != g.Version:
 		return fmt.Sprintf("the new binary reports version %s instead of %s", s.version, g.Version)
 	case s.memory > 2*g.Before.Memory+spareMemory:
-		return fmt.Sprintf("the new binary uses %d MiB of memory, but the old one used %d MiB", s.memory>>20, g.Before.Memory>>20)
+		return fmt.Sprintf("the new binary uses %d MiB of memory, but the old one used %d MiB",
+			s.memory>>20, g.Before.Memory>>20)
 	case !s.attached:
 		return "the new binary cannot reach a master"
 	case s.node.Status != topology.StatusReady && s.node.Status != g.Before.Status:
@@ -111,7 +115,8 @@ func (g *gate) defect(s sample) string {
 // stoppedOnPurpose reports whether an instance completed or was stopped by the user. The state alone is not enough: an
 // exclusive instance without its lease is also Stopped.
 func stoppedOnPurpose(i workload.InstanceStatus) bool {
-	return i.Halted || i.Completed || i.Why().Code == workload.ReasonStoppedLocally || i.Why().Code == workload.ReasonMaintenance
+	return i.Halted || i.Completed ||
+		i.Why().Code == workload.ReasonStoppedLocally || i.Why().Code == workload.ReasonMaintenance
 }
 
 func healthy(i workload.InstanceStatus) bool {

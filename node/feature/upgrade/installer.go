@@ -96,7 +96,8 @@ func (in *Installer) Run(ctx context.Context) error {
 		}
 		if order != nil {
 			for _, digest := range order.Serve {
-				work.Go(func() { _, _ = in.fetch(scope, digest, func(error) {}) }) // nodes that need the blob report the error
+				// Nodes that need the blob report the error.
+				work.Go(func() { _, _ = in.fetch(scope, digest, func(error) {}) })
 			}
 		}
 		select {
@@ -145,7 +146,9 @@ func (in *Installer) follow(ctx context.Context, o workload.UpgradeOrder) {
 }
 
 // prepare checks the node and fetches the tarball. If it is this node's turn, it also begins the trial.
-func (in *Installer) prepare(ctx context.Context, o workload.UpgradeOrder, report func(workload.StepState, string)) (began bool, err error) {
+func (in *Installer) prepare(
+	ctx context.Context, o workload.UpgradeOrder, report func(workload.StepState, string),
+) (began bool, err error) {
 	if in.opts.Begin == nil {
 		return false, errors.New("the daemon is not running as piccolo.service: upgrade the node with install.sh")
 	}
@@ -197,8 +200,10 @@ func (in *Installer) fetch(ctx context.Context, digest string, failed func(error
 		case errors.Is(err, images.ErrFull):
 			err = backoff.Permanent(fmt.Errorf("not enough disk space for the tarball: %w", err))
 		case errors.Is(err, images.ErrNotFound) && time.Since(began) > missingTime:
-			err = backoff.Permanent(errors.New("no master has the tarball anymore: run `piccolo upgrade RELEASE` to upload it again"))
+			err = backoff.Permanent(errors.New("no master has the tarball anymore: " +
+				"run `piccolo upgrade RELEASE` to upload it again"))
 		}
 		return path, err
-	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(0), backoff.WithNotify(func(err error, _ time.Duration) { failed(err) }))
+	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(0),
+		backoff.WithNotify(func(err error, _ time.Duration) { failed(err) }))
 }

@@ -83,7 +83,8 @@ func (m *manager) verify(ctx context.Context, r workload.UpgradeRequest) (releas
 	if errors.Is(err, release.ErrUntrusted) {
 		return release.Manifest{}, "", refusal{
 			message: err.Error(),
-			hint:    "if you trust the publisher, run `piccolo upgrade trust FILE` with their public keys as root on a master",
+			hint: "if you trust the publisher, " +
+				"run `piccolo upgrade trust FILE` with their public keys as root on a master",
 		}
 	}
 	return release.Manifest{}, "", topology.Invalidf("%w", err)

@@ -110,8 +110,10 @@ func (m *manager) alerts() []workload.Alert {
 		return nil
 	}
 	return []workload.Alert{{
-		Kind: alertKind, Severity: workload.SeverityError, Message: r.Value.Title() + " has stopped at " + r.Value.Message,
-		Hint: stoppedHint,
+		Kind:     alertKind,
+		Severity: workload.SeverityError,
+		Message:  r.Value.Title() + " has stopped at " + r.Value.Message,
+		Hint:     stoppedHint,
 	}}
 }
 
@@ -133,7 +135,8 @@ func (m *manager) getUpgrade(context.Context, auth.Principal, op.None) (workload
 		p := c.progress(u, s)
 		preparing := p.State == workload.StepFetching || p.State == workload.StepPrepared
 		if s.State == workload.StepWaiting && preparing {
-			u.Steps[i].State, u.Steps[i].Message = p.State, p.Message
+			u.Steps[i].State = p.State
+			u.Steps[i].Message = p.Message
 		}
 	}
 	return u, nil
@@ -186,7 +189,8 @@ func (m *manager) startUpgrade(ctx context.Context, p auth.Principal, r api.Upgr
 		if have.State == workload.UpgradeRunning {
 			return have, refusal{
 				message: have.Title() + " is running",
-				hint:    "run `piccolo upgrade status` to follow it, or `piccolo upgrade pause` before starting another upgrade",
+				hint: "run `piccolo upgrade status` to follow it, " +
+					"or `piccolo upgrade pause` before starting another upgrade",
 			}
 		}
 		u.ID = newID()
@@ -201,7 +205,8 @@ func notInstalling(u workload.Upgrade) error {
 	if s, busy := u.Installing(); busy {
 		return refusal{
 			message: s.Name + " is in the middle of " + u.Title(),
-			hint:    "run `piccolo upgrade pause`, and try again when `piccolo upgrade status` shows that the node has finished",
+			hint: "run `piccolo upgrade pause`, " +
+				"and try again when `piccolo upgrade status` shows that the node has finished",
 		}
 	}
 	return nil
@@ -211,7 +216,8 @@ func notInstalling(u workload.Upgrade) error {
 func (m *manager) pauseUpgrade(ctx context.Context, _ auth.Principal, _ op.None) (workload.Upgrade, error) {
 	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
 		if u.State == workload.UpgradeRunning {
-			u.State, u.Message = workload.UpgradePaused, ""
+			u.State = workload.UpgradePaused
+			u.Message = ""
 		}
 		return u, notOver(u)
 	}, store.ForRemoval()) // part of removing a key
@@ -273,7 +279,9 @@ func (m *manager) rollbackOf(u workload.Upgrade) (workload.Upgrade, error) {
 }
 
 // change replaces the upgrade record with the result of next. If there is no record, next receives an empty State.
-func (m *manager) change(ctx context.Context, next func(workload.Upgrade) (workload.Upgrade, error), opts ...store.WriteOption) (u workload.Upgrade, err error) {
+func (m *manager) change(
+	ctx context.Context, next func(workload.Upgrade) (workload.Upgrade, error), opts ...store.WriteOption,
+) (u workload.Upgrade, err error) {
 	var have store.Record[workload.Upgrade]
 	err = loop.Retry(func() error {
 		switch have, err = m.upgrade.Read(ctx, recordKey); {

@@ -126,7 +126,9 @@ func tarballFor(m release.Manifest, n topology.Node) (string, release.Tarball, e
 	t, ok := m.Tarballs[arch]
 	if !ok {
 		return "", t, refusal{
-			fmt.Sprintf("release %s has no tarball for %s, which %s needs", m.Version, arch, n.Name), "run `make release` to build all architectures, or skip the node with `--except " + n.Name + "`",
+			message: fmt.Sprintf("release %s has no tarball for %s, which %s needs", m.Version, arch, n.Name),
+			hint: "run `make release` to build all architectures, " +
+				"or skip the node with `--except " + n.Name + "`",
 		}
 	}
 	return arch, t, nil
@@ -165,7 +167,8 @@ func continuing(u, earlier workload.Upgrade) workload.Upgrade {
 	for _, old := range earlier.Steps {
 		i := slices.IndexFunc(rest, func(s workload.UpgradeStep) bool { return s.Node == old.Node && s.From == s.To })
 		if i >= 0 && old.From != old.To {
-			old.State, old.Message = workload.StepDone, ""
+			old.State = workload.StepDone
+			old.Message = ""
 			u.Steps = append(u.Steps, old)
 			rest = slices.Delete(rest, i, i+1)
 		}
@@ -210,8 +213,10 @@ func (c cluster) planBack(u workload.Upgrade) (workload.Upgrade, error) {
 	masterOnOtherVersion := func(b board) bool { return b.Role == topology.RoleMaster && b.Version != u.Version }
 	if u.NewStore && !slices.ContainsFunc(c.boards, masterOnOtherVersion) {
 		return u, refusal{
-			"all masters use the etcd version of " + u.Version + ", whose data the older release may be unable to read",
-			"install the older release manually, then run `piccolo backup restore` with a backup from before the upgrade",
+			message: "all masters use the etcd version of " + u.Version +
+				", whose data the older release may be unable to read",
+			hint: "install the older release manually, " +
+				"then run `piccolo backup restore` with a backup from before the upgrade",
 		}
 	}
 	return back, nil
@@ -228,7 +233,9 @@ func order(u workload.Upgrade, n topology.Node) *workload.UpgradeOrder {
 		return nil
 	}
 	var o workload.UpgradeOrder
-	i := slices.IndexFunc(u.Steps, func(s workload.UpgradeStep) bool { return s.Node == n.ID && s.State != workload.StepSkipped })
+	i := slices.IndexFunc(u.Steps, func(s workload.UpgradeStep) bool {
+		return s.Node == n.ID && s.State != workload.StepSkipped
+	})
 	if i >= 0 {
 		s := u.Steps[i]
 		o = workload.UpgradeOrder{

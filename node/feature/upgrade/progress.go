@@ -56,7 +56,11 @@ func (f followFlags) follow(ctx context.Context, c op.Doer, u workload.Upgrade) 
 		reported[""] = u.Message
 	}
 	if u.State == workload.UpgradeStopped {
-		return op.Output{}, &api.Error{Kind: api.KindInternal, Message: u.Title() + " stopped at " + u.Message, Hint: stoppedHint}
+		return op.Output{}, &api.Error{
+			Kind:    api.KindInternal,
+			Message: u.Title() + " stopped at " + u.Message,
+			Hint:    stoppedHint,
+		}
 	}
 	return op.Output{Value: u, Text: summary(t, u)}, nil
 }
@@ -124,7 +128,8 @@ func planPage(t op.Terminal, u workload.Upgrade) op.Output {
 		out.Footer = append(out.Footer, "No nodes to upgrade to "+u.Version+".")
 		return out
 	}
-	out.Footer = append(out.Footer, "Nodes are upgraded one at a time, and each is monitored for "+t.Text(op.Span(u.Gate.Watch))+". All other containers keep running.")
+	out.Footer = append(out.Footer, "Nodes are upgraded one at a time, "+
+		"and each is monitored for "+t.Text(op.Span(u.Gate.Watch))+". All other containers keep running.")
 	if u.Message != "" {
 		out.Footer = append(out.Footer, "Status: "+u.Message+".")
 	}
@@ -132,13 +137,18 @@ func planPage(t op.Terminal, u workload.Upgrade) op.Output {
 		out.Footer = append(out.Footer, "The cluster cannot accept changes while its master restarts.")
 	}
 	if u.NewStore {
-		out.Footer = append(out.Footer, "This release has a different etcd version. Once all masters run it, going back requires a backup. Run `piccolo backup save` to create one.")
+		out.Footer = append(out.Footer, "This release has a different etcd version. "+
+			"Once all masters run it, going back requires a backup. Run `piccolo backup save` to create one.")
 	}
 	return out
 }
 
 func statusPage(t op.Terminal, u workload.Upgrade) op.Output {
-	out := op.Output{Value: u, Columns: []string{"BOARD", "ROLE", "FROM", "TO", "STATE", "REASON"}, Footer: []string{summary(t, u)}}
+	out := op.Output{
+		Value:   u,
+		Columns: []string{"BOARD", "ROLE", "FROM", "TO", "STATE", "REASON"},
+		Footer:  []string{summary(t, u)},
+	}
 	for _, s := range u.Steps {
 		out.Rows = append(out.Rows, []any{s.Name, string(s.Role), s.From, s.To, string(s.State), s.Message})
 	}

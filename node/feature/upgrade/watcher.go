@@ -60,7 +60,8 @@ func (r Root) Begin(ctx context.Context, t Trial) error {
 		return errors.Join(err, r.cleanUp(t.Previous))
 	}
 	if err := unit.Restart(ctx, serviceName); err != nil {
-		t.Phase, t.Reason = Reverted, err.Error()
+		t.Phase = Reverted
+		t.Reason = err.Error()
 		return errors.Join(err, r.save(t), r.cleanUp(t.Previous))
 	}
 	return nil
@@ -75,9 +76,11 @@ func baseline(ctx context.Context, socket string) (Baseline, error) {
 	case err != nil:
 		return Baseline{}, err
 	case s.unanswered != nil:
-		return Baseline{}, fmt.Errorf("the daemon is not responding, so the new binary could not be verified: %w", s.unanswered)
+		return Baseline{}, fmt.Errorf("the daemon is not responding, so the new binary could not be verified: %w",
+			s.unanswered)
 	case !s.attached:
-		return Baseline{}, errors.New("the node cannot reach a majority of the masters, so the new binary could not be verified")
+		return Baseline{}, errors.New("the node cannot reach a majority of the masters, " +
+			"so the new binary could not be verified")
 	}
 	b := Baseline{
 		Version:    s.version,
@@ -146,9 +149,11 @@ func (r Root) Watch(ctx context.Context, logger *slog.Logger) error {
 			t.Phase = Reverting
 		}
 	case (t.Phase == Begun || t.Phase == Trying) && rebooted:
-		t.Phase, t.Reason = Reverting, "the node lost power or rebooted during the upgrade"
+		t.Phase = Reverting
+		t.Reason = "the node lost power or rebooted during the upgrade"
 	case t.Phase == Trying:
-		t.Phase, t.Reason = Reverting, serviceName+" was interrupted"
+		t.Phase = Reverting
+		t.Reason = serviceName + " was interrupted"
 	}
 	if ctx.Err() != nil { // shutting down; the next boot handles the trial
 		return ctx.Err()
