@@ -50,8 +50,8 @@ var OfNode = op.Op[HistoryQuery, workload.UsageHistory]{
 	Needs: auth.NodesRead, Flags: op.NoWait, Check: HistoryQuery.check,
 }
 
-// OfApp returns one history for each service of an app, with the sums over its instances: cpu_percent, in percent of one
-// core, and memory_used, in MiB. Name is the service's name, and Node is empty.
+// OfApp returns one history for each service of an app, with the sums over its instances: cpu_percent, in percent of
+// one core, and memory_used, in MiB. Name is the service's name, and Node is empty.
 var OfApp = op.Op[HistoryQuery, []workload.UsageHistory]{
 	ID: "getAppUsage", Route: "GET /api/v1/apps/{name}/usage", Summary: "show the usage history of an app's services",
 	Needs: auth.AppsRead,
@@ -73,34 +73,39 @@ func Serve(h *feature.Host) {
 	since := func(key string, last time.Duration) workload.UsageHistory {
 		return h.Usage().Since(key, last, time.Since(h.Usage().Began), h.Now().UTC())
 	}
-	op.Handle(h.Router, OfNode, func(_ context.Context, _ auth.Principal, q HistoryQuery) (workload.UsageHistory, error) {
+	ofNode := func(_ context.Context, _ auth.Principal, q HistoryQuery) (workload.UsageHistory, error) {
 		n, err := h.Cluster.Node(q.Name)
 		out := since(n.ID, q.Last)
 		out.Name = n.Name
 		return out, err
-	})
-	op.Handle(h.Router, OfApp, func(_ context.Context, _ auth.Principal, q HistoryQuery) ([]workload.UsageHistory, error) {
+	}
+	op.Handle(h.Router, OfNode, ofNode)
+	ofApp := func(_ context.Context, _ auth.Principal, q HistoryQuery) ([]workload.UsageHistory, error) {
 		app, err := h.Cluster.App(q.Name)
 		out := []workload.UsageHistory{}
 		for _, s := range app.Services {
 			one := since(app.Name+"/"+s.Name, q.Last)
-			one.Node, one.Name = "", s.Name
+			one.Node = ""
+			one.Name = s.Name
 			out = append(out, one)
 		}
 		return out, err
-	})
-	op.Handle(h.Router, OfNodeServices, func(_ context.Context, p auth.Principal, q HistoryQuery) ([]workload.UsageHistory, error) {
+	}
+	op.Handle(h.Router, OfApp, ofApp)
+	ofNodeServices := func(_ context.Context, p auth.Principal, q HistoryQuery) ([]workload.UsageHistory, error) {
 		n, err := h.Cluster.Node(q.Name)
 		out := []workload.UsageHistory{}
 		for _, service := range h.Usage().Services(n.ID) {
 			if app, _, _ := strings.Cut(service, "/"); p.Sees(app) {
 				one := since(usage.Share(service, n.ID), q.Last)
-				one.Node, one.Name = n.ID, service
+				one.Node = n.ID
+				one.Name = service
 				out = append(out, one)
 			}
 		}
 		return out, err
-	})
+	}
+	op.Handle(h.Router, OfNodeServices, ofNodeServices)
 	h.Add(master.Controller{Run: (&sampler{Host: h}).run})
 }
 
@@ -133,7 +138,10 @@ type sampler struct {
 func (s *sampler) run(ctx context.Context) error {
 	s.merged = []string{s.Self()}
 	// The first pass waits for the nodes to attach. Later ones fall in the middle of each step of the history.
-	for wait := 10 * time.Second; wake.Sleep(ctx, wait); wait = time.Minute - (time.Since(s.Usage().Began)+30*time.Second)%time.Minute {
+	untilMidStep := func() time.Duration {
+		return time.Minute - (time.Since(s.Usage().Began)+30*time.Second)%time.Minute
+	}
+	for wait := 10 * time.Second; wake.Sleep(ctx, wait); wait = untilMidStep() {
 		s.sample(ctx)
 		s.refill(ctx)
 	}
@@ -158,8 +166,9 @@ func (s *sampler) sample(ctx context.Context) {
 	readings := make([]reading, len(nodes))
 	var calls sync.WaitGroup
 	for i, n := range nodes {
+		runsHere := func(i workload.InstanceStatus) bool { return i.Node == n.ID && i.State.Runs() }
 		switch last := s.readings[n.ID]; {
-		case !slices.ContainsFunc(instances, func(i workload.InstanceStatus) bool { return i.Node == n.ID && i.State.Runs() }):
+		case !slices.ContainsFunc(instances, runsHere):
 		case n.Link == "wan" && len(last.services) > 0 && time.Since(last.at) < wanInterval:
 			readings[i] = last
 		default:
@@ -183,7 +192,8 @@ func (s *sampler) sample(ctx context.Context) {
 	}
 }
 
-// read asks a node for its counters. A container counts from its second reading. If the call fails, the result is empty.
+// read asks a node for its counters. A container counts from its second reading. If the call fails,
+// the result is empty.
 func (s *sampler) read(ctx context.Context, node string, last reading) reading {
 	r := reading{services: map[string]demand{}}
 	decode := func(from io.Reader) error {
