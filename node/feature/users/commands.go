@@ -15,7 +15,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-const rolesHelp = "A viewer has read-only access, excluding logs and configs. An operator can also read those, and can deploy, scale and restart apps that need no host access. " +
+const rolesHelp = "A viewer has read-only access, excluding logs and configs. " +
+	"An operator can also read those, and can deploy, scale and restart apps that need no host access. " +
 	"The metrics role can only read metrics. An admin has full access; only root on a master can create one."
 
 // Commands returns the feature's commands.
@@ -26,13 +27,20 @@ func Commands() []op.Command {
 func userCommands() []op.Command {
 	return []op.Command{{
 		Path: "user", Usage: "manage users and their roles",
-		Help:     rolesHelp,
-		Examples: []string{"piccolo user add anna --role viewer", "piccolo key create anna > anna.key", "piccolo user ls"},
+		Help: rolesHelp,
+		Examples: []string{
+			"piccolo user add anna --role viewer",
+			"piccolo key create anna > anna.key",
+			"piccolo user ls",
+		},
 	}, {
 		Path: "user add", Args: "NAME", Alias: "create", Usage: "create a user",
-		Help:     rolesHelp,
-		Examples: []string{"piccolo user add anna --role viewer", "piccolo user add ben --role operator --app shop --exec"},
-		Action:   op.Custom(runAdd),
+		Help: rolesHelp,
+		Examples: []string{
+			"piccolo user add anna --role viewer",
+			"piccolo user add ben --role operator --app shop --exec",
+		},
+		Action: op.Custom(runAdd),
 	}, {
 		Path: "user set", Args: "NAME", Usage: "replace a user's permissions",
 		Help:     "The change applies immediately to the user's keys and sessions.",
@@ -61,14 +69,19 @@ func keyCommands() []op.Command {
 			"piccolo key rm ID"},
 	}, {
 		Path: "key create", Args: "NAME", Usage: "create an API key and print it",
-		Help: "Without --role, the key belongs to the user NAME: it has that user's permissions and is removed with the user. The " +
+		Help: "Without --role, the key belongs to the user NAME: " +
+			"it has that user's permissions and is removed with the user. The " +
 			"key is shown only once and is not stored.\n\n" + rolesHelp,
-		Examples: []string{"piccolo key create anna > anna.key", "piccolo key create ci --role operator --app shop --ttl 90d"},
-		Action:   op.Custom(runCreateKey),
+		Examples: []string{
+			"piccolo key create anna > anna.key",
+			"piccolo key create ci --role operator --app shop --ttl 90d",
+		},
+		Action: op.Custom(runCreateKey),
 	}, {
 		Path: "key ls", Usage: "list the API keys and when each was last used",
 		Action: op.Table(api.ListKeys, "No keys found. Run `piccolo key create` to create one.",
-			[]string{"ID", "NAME", "ROLE", "APPS", "EXPIRES", "LAST USED", "USED FROM", "CREATED BY", "DESCRIPTION"}, keyRow),
+			[]string{"ID", "NAME", "ROLE", "APPS", "EXPIRES", "LAST USED", "USED FROM", "CREATED BY", "DESCRIPTION"},
+			keyRow),
 	}, {
 		Path: "key rm", Args: "ID", Usage: "revoke an API key",
 		Examples: []string{"piccolo key rm abcdefghij"},
@@ -109,7 +122,8 @@ func rightsCells(r auth.Rights) (role, apps string) {
 
 func userRow(u api.User) []any {
 	role, apps := rightsCells(u.Rights)
-	return []any{u.Name, role, apps, map[bool]string{true: "yes"}[u.HasPassword], op.Age(u.CreatedAt), u.CreatedBy.String()}
+	password := map[bool]string{true: "yes"}[u.HasPassword]
+	return []any{u.Name, role, apps, password, op.Age(u.CreatedAt), u.CreatedBy.String()}
 }
 
 func keyRow(k api.Key) []any {
@@ -118,7 +132,17 @@ func keyRow(k api.Key) []any {
 		used = "never"
 	}
 	role, apps := rightsCells(k.Rights)
-	return []any{k.ID, k.Name, role, apps, op.Expiry(k.ExpiresAt), used, k.LastUsedFrom, k.CreatedBy.String(), k.Description}
+	return []any{
+		k.ID,
+		k.Name,
+		role,
+		apps,
+		op.Expiry(k.ExpiresAt),
+		used,
+		k.LastUsedFrom,
+		k.CreatedBy.String(),
+		k.Description,
+	}
 }
 
 func runAdd(ctx context.Context, c op.Doer, f rightsFlags) (op.Output, error) {
@@ -127,7 +151,8 @@ func runAdd(ctx context.Context, c op.Doer, f rightsFlags) (op.Output, error) {
 		return op.Output{}, err
 	}
 	u, err := api.AddUser.Call(ctx, c, api.UserRequest{Name: f.Name, Rights: rights})
-	const text = "User %s created with role %s. Run `piccolo key create %[1]s` to create an API key for `piccolo login`."
+	const text = "User %s created with role %s. " +
+		"Run `piccolo key create %[1]s` to create an API key for `piccolo login`."
 	return op.Output{Value: u, Text: fmt.Sprintf(text, u.Name, u.Rights.Role)}, err
 }
 
@@ -167,14 +192,18 @@ func runCreateKey(ctx context.Context, c op.Doer, f keyFlags) (op.Output, error)
 	}
 	k, err := api.CreateKey.Call(ctx, c, r)
 	const note = "API key %s for %s with role %s, %s. It is shown only once; keep it secret."
-	return op.Output{Value: k, Text: k.Token, Note: fmt.Sprintf(note, k.ID, k.Name, k.Rights.Role, op.Expiry(k.ExpiresAt))}, err
+	return op.Output{
+		Value: k,
+		Text:  k.Token,
+		Note:  fmt.Sprintf(note, k.ID, k.Name, k.Rights.Role, op.Expiry(k.ExpiresAt)),
+	}, err
 }
 
 func runRemoveKey(ctx context.Context, c op.Doer, id string) (op.Output, error) {
 	keys, _ := api.ListKeys.Call(ctx, c, op.None{}) // only for the note, which must not prevent the removal
 	_, err := api.RemoveKey.Call(ctx, c, id)
 	if i := slices.IndexFunc(keys, func(k api.Key) bool { return k.ID == id }); i >= 0 && err == nil {
-		noteRemainingRules(ctx, c, auth.Holder(keys[i].Name, keys[i].Rights))
+		warnOfRemainingRules(ctx, c, auth.Holder(keys[i].Name, keys[i].Rights))
 		if keys[i].Rights.Role == auth.RoleAdmin {
 			NoteRemainingAccess(ctx, c, auth.Creator{TokenID: id})
 		}
@@ -186,7 +215,7 @@ func runRemoveUser(ctx context.Context, c op.Doer, name string) (op.Output, erro
 	users, _ := api.ListUsers.Call(ctx, c, op.None{}) // as in runRemoveKey
 	_, err := api.RemoveUser.Call(ctx, c, name)
 	if i := slices.IndexFunc(users, func(u api.User) bool { return u.Name == name }); i >= 0 && err == nil {
-		noteRemainingRules(ctx, c, auth.Holder(name, users[i].Rights))
+		warnOfRemainingRules(ctx, c, auth.Holder(name, users[i].Rights))
 		if users[i].Rights.Role == auth.RoleAdmin {
 			NoteRemainingAccess(ctx, c, auth.Creator{User: name})
 		}
@@ -194,10 +223,11 @@ func runRemoveUser(ctx context.Context, c op.Doer, name string) (op.Output, erro
 	return op.Output{Value: op.Outcome{Done: "removed"}, Text: "User " + name + " removed."}, err
 }
 
-func noteRemainingRules(ctx context.Context, c op.Doer, p auth.Principal) {
+func warnOfRemainingRules(ctx context.Context, c op.Doer, p auth.Principal) {
 	all, _ := rules.List.Call(ctx, c, api.AppQuery{}) // fails if users remove their own key
 	if names := writableRules(p, all); len(names) > 0 {
-		const note = "note: %s may have written these rules, which keep running: %s; review them with `piccolo app config APP`"
+		const note = "note: %s may have written these rules, which keep running: %s; " +
+			"review them with `piccolo app config APP`"
 		op.TerminalOf(ctx).Note(fmt.Sprintf(note, p.ID, strings.Join(names, ", ")))
 	}
 }

@@ -48,7 +48,9 @@ func (m *manager) listKeys(ctx context.Context, p auth.Principal, _ op.None) ([]
 		}
 		out = append(out, showKey(k, rights))
 	}
-	lean.SortFunc(out, func(a, b api.Key) int { return cmp.Or(cmp.Compare(a.Name, b.Name), a.CreatedAt.Compare(b.CreatedAt)) })
+	lean.SortFunc(out, func(a, b api.Key) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), a.CreatedAt.Compare(b.CreatedAt))
+	})
 	return out, err
 }
 
@@ -81,7 +83,8 @@ func (m *manager) createKey(ctx context.Context, p auth.Principal, r api.KeyRequ
 	case ttl != 0 && ttl < api.MinTokenTTL:
 		return api.Key{}, api.Invalidf("create key: ttl %s is too short: use 1m or more, or 0 for no expiry", ttl)
 	case len(r.Description) > api.MaxDescription:
-		return api.Key{}, api.Invalidf("create key: description is too long (%d bytes): the limit is %d", len(r.Description), api.MaxDescription)
+		return api.Key{}, api.Invalidf("create key: description is too long (%d bytes): the limit is %d",
+			len(r.Description), api.MaxDescription)
 	}
 	token, t, err := auth.NewAPIToken(auth.APIOptions{
 		Fingerprint: m.h.Cluster.Fingerprint(),
@@ -107,8 +110,8 @@ func (m *manager) createKey(ctx context.Context, p auth.Principal, r api.KeyRequ
 	return out, nil
 }
 
-// storeKey creates a key if p may grant its rights, and returns those rights. It returns store.ErrNotFound if the key is
-// for a user who does not exist.
+// storeKey creates a key if p may grant its rights, and returns those rights. It returns store.ErrNotFound if the key
+// is for a user who does not exist.
 func (m *manager) storeKey(ctx context.Context, p auth.Principal, k auth.KeyRecord) (auth.Rights, error) {
 	m.creating.Lock()
 	defer m.creating.Unlock()
@@ -117,7 +120,8 @@ func (m *manager) storeKey(ctx context.Context, p auth.Principal, k auth.KeyReco
 	rights := u.Value.Rights
 	switch {
 	case k.Rights != nil && err == nil:
-		return rights, topology.Invalidf("%s is a user, and a user's keys inherit the user's rights: omit the role, or choose another name", name)
+		return rights, topology.Invalidf("%s is a user, and a user's keys inherit the user's rights: "+
+			"omit the role, or choose another name", name)
 	case k.Rights != nil && errors.Is(err, store.ErrNotFound):
 		rights = *k.Rights
 	case err != nil:
@@ -132,7 +136,8 @@ func (m *manager) storeKey(ctx context.Context, p auth.Principal, k auth.KeyReco
 	}
 	ofOtherUser := func(o auth.KeyRecord) bool { return o.Token.User != name }
 	if n := len(all); n >= maxKeys || len(slices.DeleteFunc(all, ofOtherUser)) >= maxKeysOfUser {
-		return rights, topology.Invalidf("too many keys: the limit is %d in total and %d per name; run `piccolo key rm` to remove one", maxKeys, maxKeysOfUser)
+		return rights, topology.Invalidf("too many keys: the limit is %d in total and %d per name; "+
+			"run `piccolo key rm` to remove one", maxKeys, maxKeysOfUser)
 	}
 	return rights, records.Commit(ctx, m.keys.Put(k.Token.ID, 0, k), m.users.Check(name, u.Revision))
 }

@@ -21,8 +21,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// A metrics scraper uses its key all the time, which must not wear the cards. So each master keeps the last uses in memory,
-// and a list asks all masters. A master stores them only when it first sees a token at an address, and when it stops.
+// A metrics scraper uses its key all the time, which must not wear the cards. So each master keeps the last
+// uses in memory, and a list asks all masters. A master stores them only when it first sees a token at an
+// address, and when it stops.
 
 const (
 	usesHandler = "token-uses"

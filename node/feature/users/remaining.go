@@ -18,9 +18,9 @@ type credential struct {
 	description string
 }
 
-// NoteRemainingAccess prints the credentials that an administrator who was just revoked has created, with the commands that
-// revoke them. They are not revoked too, because replacing a laptop's token must not lock out colleagues and programs.
-// If revoked has no TokenID, it stands for a user with all keys and sessions.
+// NoteRemainingAccess prints the credentials that an administrator who was just revoked has created, with the commands
+// that revoke them. They are not revoked too, because replacing a laptop's token must not lock out colleagues and
+// programs. If revoked has no TokenID, it stands for a user with all keys and sessions.
 func NoteRemainingAccess(ctx context.Context, c op.Doer, revoked auth.Creator) {
 	note := op.TerminalOf(ctx).Note
 	keys, keysErr := api.ListKeys.Call(ctx, c, op.None{})
@@ -86,7 +86,8 @@ func remainingAccess(all []credential, revoked auth.Creator) (lines []string) {
 		lines = append(lines, created...)
 	}
 	if len(unknown) > 0 {
-		lines = append(lines, "Warning: "+name+" may have created these, whose creator an older release did not record:")
+		lines = append(lines, "Warning: "+name+" may have created these, "+
+			"whose creator an older release did not record:")
 		lines = append(lines, unknown...)
 	}
 	return lines

@@ -76,9 +76,11 @@ func (m *manager) signIn(ctx context.Context, _ auth.Principal, r api.SignInRequ
 	return api.Session{User: showUser(u), Token: u.Session(until).Reveal(), ExpiresAt: until}, nil
 }
 
-// checkPassword verifies a password and returns the user. On auth.ErrUnauthenticated the result holds only the name, for the
-// audit log, and only if the user exists.
-func (m *manager) checkPassword(ctx context.Context, name string, password auth.Secret, address string) (auth.UserRecord, error) {
+// checkPassword verifies a password and returns the user. On auth.ErrUnauthenticated the result holds only the name,
+// for the audit log, and only if the user exists.
+func (m *manager) checkPassword(
+	ctx context.Context, name string, password auth.Secret, address string,
+) (auth.UserRecord, error) {
 	u, err := m.users.Credential(ctx, name)
 	if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrInvalid) {
 		return auth.UserRecord{}, err
@@ -110,7 +112,8 @@ func (m *manager) mayTry(who []string) error {
 	defer m.mu.Unlock()
 	for _, key := range who {
 		if pause := m.failures[key].pause(); pause > 0 {
-			return fmt.Errorf("%w: too many wrong passwords: try again in %s", topology.ErrTooOften, topology.Roughly(pause+time.Second))
+			return fmt.Errorf("%w: too many wrong passwords: try again in %s",
+				topology.ErrTooOften, topology.Roughly(pause+time.Second))
 		}
 	}
 	return nil
@@ -126,7 +129,8 @@ func (m *manager) countFailures(who []string, right bool) {
 		if right {
 			continue
 		}
-		if len(m.failures) >= maxFailures { // evict the lowest count, so that a flood of new names cannot reset an attacked one
+		// Evict the lowest count, so that a flood of new names cannot reset an attacked one.
+		if len(m.failures) >= maxFailures {
 			byCount := func(a, b string) int { return m.failures[a].count - m.failures[b].count }
 			delete(m.failures, slices.MinFunc(slices.Collect(maps.Keys(m.failures)), byCount))
 		}

@@ -23,12 +23,19 @@ const (
 )
 
 var (
-	userKind = records.Kind{Prefix: "accounts", Tag: "account", Noun: "user", List: "piccolo user ls", Format: 1, Limit: maxUsers}
-	keyKind  = records.Kind{Prefix: "keys", Tag: "key", Noun: "key", List: "piccolo key ls", Format: 1, Limit: maxKeys}
+	userKind = records.Kind{
+		Prefix: "accounts",
+		Tag:    "account",
+		Noun:   "user",
+		List:   "piccolo user ls",
+		Format: 1,
+		Limit:  maxUsers,
+	}
+	keyKind = records.Kind{Prefix: "keys", Tag: "key", Noun: "key", List: "piccolo key ls", Format: 1, Limit: maxKeys}
 )
 
-// RevokeAll deletes all keys and passwords from a store that no master runs on. Users keep their roles. A password's hash
-// is enough to sign a session, so it is as secret as the password.
+// RevokeAll deletes all keys and passwords from a store that no master runs on. Users keep their roles. A password's
+// hash is enough to sign a session, so it is as secret as the password.
 func RevokeAll(ctx context.Context, st *store.Member) error {
 	o := records.Options{Store: st}
 	users := records.NewDirect[auth.UserRecord](o, userKind)
@@ -36,7 +43,8 @@ func RevokeAll(ctx context.Context, st *store.Member) error {
 	all, _, err := users.List(ctx)
 	for i := 0; err == nil && i < len(all); i++ {
 		_, err = users.Update(ctx, records.Writer{}, all[i].Key, func(u *auth.UserRecord) error {
-			u.Password, u.PasswordSetBy = "", auth.Creator{}
+			u.Password = ""
+			u.PasswordSetBy = auth.Creator{}
 			return nil
 		})
 	}
@@ -129,7 +137,12 @@ func (m *manager) addUser(ctx context.Context, p auth.Principal, r api.UserReque
 	if err := cmp.Or(auth.ValidateUserName(r.Name), r.Rights.Validate()); err != nil {
 		return api.User{}, api.Invalidf("add user: %w", err)
 	}
-	u := auth.UserRecord{Name: r.Name, Rights: r.Rights, CreatedAt: m.h.Now().UTC(), CreatedBy: p.Creator(api.Origin(ctx))}
+	u := auth.UserRecord{
+		Name:      r.Name,
+		Rights:    r.Rights,
+		CreatedAt: m.h.Now().UTC(),
+		CreatedBy: p.Creator(api.Origin(ctx)),
+	}
 	if err = m.storeUser(ctx, u); errors.Is(err, store.ErrExists) {
 		return api.User{}, api.Conflictf("user %s already exists", r.Name).
 			WithHint("run `piccolo user set %s --role ROLE` to change the role", r.Name)
@@ -146,7 +159,8 @@ func (m *manager) storeUser(ctx context.Context, u auth.UserRecord) error {
 	case err != nil:
 		return err
 	case slices.ContainsFunc(keys, func(k auth.KeyRecord) bool { return k.Token.User == u.Name && k.Rights != nil }):
-		return topology.Invalidf("a key named %s already exists: a user with the same name would be ambiguous in the audit log", u.Name)
+		return topology.Invalidf("a key named %s already exists: "+
+			"a user with the same name would be ambiguous in the audit log", u.Name)
 	}
 	if err = records.Commit(ctx, m.users.Put(u.Name, 0, u)); errors.Is(err, topology.ErrClusterFull) {
 		return api.Invalidf("%w", err) // the released kind of this error
@@ -155,7 +169,8 @@ func (m *manager) storeUser(ctx context.Context, u auth.UserRecord) error {
 }
 
 func (m *manager) patchUser(ctx context.Context, p auth.Principal, r api.UserChange) (out api.User, err error) {
-	name, patch := r.Name, r.Patch
+	name := r.Name
+	patch := r.Patch
 	if patch.Rights != nil {
 		if err := cmp.Or(patch.Rights.Validate(), m.mayGrant(p, *patch.Rights)); err != nil {
 			return out, err
@@ -178,7 +193,8 @@ func (m *manager) patchUser(ctx context.Context, p auth.Principal, r api.UserCha
 			u.Rights = *patch.Rights
 		}
 		if patch.Password != nil {
-			u.Password, u.PasswordSetBy = hash, setBy
+			u.Password = hash
+			u.PasswordSetBy = setBy
 		}
 		out = showUser(*u)
 		return refused
