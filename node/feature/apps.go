@@ -58,7 +58,12 @@ type Images interface {
 // Deployer changes apps. It checks no permissions and writes no audit entries.
 type Deployer interface {
 	PutApp(ctx context.Context, app workload.App, c apps.Change) (workload.App, bool, error)
-	ReviseApp(ctx context.Context, name string, c apps.Change, edit func(*workload.App) error) (workload.App, bool, error)
+	ReviseApp(
+		ctx context.Context,
+		name string,
+		c apps.Change,
+		edit func(*workload.App) error,
+	) (workload.App, bool, error)
 	Restart(ctx context.Context, app string, c apps.Change, services ...string) error
 	SetReplicas(ctx context.Context, app string, c apps.Change, service string, n int) error
 	ForgetPath(ctx context.Context, key, node string) error

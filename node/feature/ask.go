@@ -10,7 +10,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-const askTimeout, maxAnswer = 10 * time.Second, 8 << 20
+const (
+	askTimeout = 10 * time.Second
+	maxAnswer  = 8 << 20
+)
 
 // Answer is one node's result of [Ask].
 type Answer[T any] struct {

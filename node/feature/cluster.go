@@ -61,8 +61,8 @@ func (h *Host) Quota(check func(workload.App) error) {
 	h.service.Quotas = append(h.service.Quotas, check)
 }
 
-// Alerts keeps each alert that list returns active until list stops returning it. An alert's ID must distinguish it from
-// the others of its Kind, and defaults to its Node. The leader calls list after any change, and at least hourly.
+// Alerts keeps each alert that list returns active until list stops returning it. An alert's ID must distinguish it
+// from the others of its Kind, and defaults to its Node. The leader calls list after any change, and at least hourly.
 func (h *Host) Alerts(list func() []workload.Alert) { h.AlertsAfter(0, list) }
 
 // AlertsAfter is like Alerts, but raises an alert only once list has returned it for the given time.
@@ -70,8 +70,8 @@ func (h *Host) AlertsAfter(delay time.Duration, list func() []workload.Alert) {
 	h.Hooks.Alerts = append(h.Hooks.Alerts, master.AlertSource{Delay: delay, List: list})
 }
 
-// Changed makes this master evaluate the functions passed to Homes, Plan, Alerts and Reconcile again. Changes of records
-// do that automatically.
+// Changed makes this master evaluate the functions passed to Homes, Plan, Alerts and Reconcile again. Changes of
+// records do that automatically.
 func (h *Host) Changed() { h.master.Notify(master.FeaturesChanged) }
 
 // Fresh blocks until this master's memory has every write that any master has acknowledged.

@@ -48,17 +48,18 @@ type Host struct {
 	// ReleaseKeys are the signing keys built into this binary, and Built is its commit time.
 	ReleaseKeys []string
 	Built       time.Time
-	// Upgrading reports whether an upgrade is running, or a node is still installing a release. Package upgrade sets it.
+	// Upgrading reports whether an upgrade is running, or a node is still installing a release. Package
+	// upgrade sets it.
 	Upgrading func() bool
-	// InheritedRules returns the alert rules from the parent cluster. Package clusters sets it, and calls RulesChanged, which
-	// package alerts sets.
+	// InheritedRules returns the alert rules from the parent cluster. Package clusters sets it, and calls RulesChanged,
+	// which package alerts sets.
 	InheritedRules func() []alerting.Rule
 	RulesChanged   func()
 	// Forecast returns what the loss of each node would do, which must not be modified. Package forecast sets it. The
 	// functions passed to Homes and Plan must not call it.
 	Forecast func() (loss.Forecast, error)
-	// DescribeData adds the disks and backups to the facts of a forecast, and ExpectedDisks returns the disks that an app
-	// would have after its deploy. Package volume sets both.
+	// DescribeData adds the disks and backups to the facts of a forecast, and ExpectedDisks returns the disks that an
+	// app would have after its deploy. Package volume sets both.
 	DescribeData  func(*loss.Cluster)
 	ExpectedDisks func(workload.App) []loss.Disk
 
@@ -124,7 +125,9 @@ const reconcilePause = 200 * time.Millisecond
 // Reconcile calls step on the leader: when its term begins, after state of a kind in on or a record of inputs has
 // changed, after Changed, and after the delay that step returned, unless that is 0. on and inputs must cover everything
 // that step waits for. Its Writer adds the term to each write.
-func (h *Host) Reconcile(step func(context.Context, records.Writer) (again time.Duration), on master.Change, inputs ...records.Input) {
+func (h *Host) Reconcile(
+	step func(context.Context, records.Writer) (again time.Duration), on master.Change, inputs ...records.Input,
+) {
 	changed := make(chan struct{}, 1)
 	h.Add(master.Controller{
 		Wake: func() { wake.Up(changed) }, WakeOn: on | master.FeaturesChanged, Inputs: inputs,

@@ -225,7 +225,8 @@ func (n *Node) Serve(ctx context.Context, c *stream.Conn, r workload.FeatureRequ
 	}
 	e := api.Classify(err)
 	end := api.ToStreamEnd(err)
-	end.Message, end.Hint = e.Message, e.Hint
+	end.Message = e.Message
+	end.Hint = e.Hint
 	// During a shutdown, the services and mounts that a handler needs may be gone before the daemon is.
 	if errors.Is(e, op.ErrInterrupted) || e.Kind == api.KindInternal && n.Stopping != nil && n.Stopping() {
 		end.Fault = workload.FaultInterrupted

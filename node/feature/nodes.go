@@ -13,7 +13,9 @@ import (
 )
 
 // Signal changes a node's status on the leader, and commits a write in the same transaction.
-func (h *Host) Signal(ctx context.Context, w records.Writer, node string, signal topology.Signal, with records.Write) error {
+func (h *Host) Signal(
+	ctx context.Context, w records.Writer, node string, signal topology.Signal, with records.Write,
+) error {
 	ops, err := w.Ops(ctx, with)
 	if err != nil {
 		return err
