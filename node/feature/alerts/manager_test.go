@@ -18,7 +18,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestConfigRevisions(t *testing.T) {
+func TestStaleConfigRevisionIsRefused(t *testing.T) {
 	t.Parallel()
 	c := featuretest.Start(t, Serve)
 	put := func(revision int64, gather time.Duration) (alerting.Config, error) {

@@ -52,7 +52,7 @@ func TestPermissionsAndAudit(t *testing.T) {
 	)
 }
 
-func TestRejectedRequests(t *testing.T) {
+func TestInvalidSilencesAreRefused(t *testing.T) {
 	t.Parallel()
 	c := featuretest.Start(t, Serve)
 	c.AddApp("shop")

@@ -21,7 +21,7 @@ func TestDisconnectedChildRaisesAnAlert(t *testing.T) {
 	}
 }
 
-func TestRepeatedAlerts(t *testing.T) {
+func TestParentRepeatsAChildsAlerts(t *testing.T) {
 	hot := workload.AlertSummary{ID: "hot", Node: "roof", Severity: workload.SeverityError, Message: "is hot"}
 	with := func(a ...workload.AlertSummary) *workload.ClusterSummary { return &workload.ClusterSummary{Alerts: a} }
 	first := repeated("farm", with(hot), nil)
@@ -61,7 +61,7 @@ func TestRepeatedAlerts(t *testing.T) {
 	}
 }
 
-func TestNextTrial(t *testing.T) {
+func TestTrialFollowsItsCanary(t *testing.T) {
 	type children = []workload.ChildCluster
 	const older, newest = 1, 2
 	child := func(name string, revision int, state workload.AppState) workload.ChildCluster {
@@ -117,7 +117,7 @@ func TestOldRemovalExpiresUnlessAChildHasTheApp(t *testing.T) {
 	}
 }
 
-func TestInvalidPolicies(t *testing.T) {
+func TestInvalidPoliciesAreRefused(t *testing.T) {
 	t.Parallel()
 	c, ctx := featuretest.Start(t, Serve), t.Context()
 	for want, p := range map[string]Policy{

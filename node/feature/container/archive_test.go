@@ -46,7 +46,7 @@ func wantFiles(t *testing.T, in tree, want map[string]string) {
 	}
 }
 
-func TestCopy(t *testing.T) {
+func TestCopyKeepsModesAndRefusesBadPaths(t *testing.T) {
 	from := newTree(t, map[string]string{"run/d/a": "new", "run/d/e/empty": "", "run/d/l": "->/etc/passwd", "var": "->/run", "up": "->../../.."})
 	runtest.OK(t, syscall.Mkfifo(from.top+"/run/d/pipe", 0o600))
 	to := newTree(t, map[string]string{"srv/old": "old", "srv/d/kept": "kept", "link": "->/srv"})

@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestExpectedBoards(t *testing.T) {
+func TestExpectedBoardJoinsOnce(t *testing.T) {
 	t.Parallel()
 	c, ctx := featuretest.Start(t, Serve), t.Context()
 	admin := c.As(auth.RoleAdmin)

@@ -294,7 +294,7 @@ func TestContainersListedOnlyForRemoval(t *testing.T) {
 	}
 }
 
-func TestReplacedVersion(t *testing.T) {
+func TestReplacedVersionCanBeFetched(t *testing.T) {
 	b := &board{here: true, master: &fakeMaster{version: "v2", content: map[string]string{"password": "new", "password@v1": "old"}}}
 	b.boot(t, t.TempDir())
 	if got, err := b.provided(withSecret("password", "v1")); got != "old" {

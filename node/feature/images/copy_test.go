@@ -132,7 +132,7 @@ func (e withoutRegistry) Pull(ctx context.Context, ref string, o podman.PullOpti
 }
 
 // Podman 6 also reads the distribution's defaults and the drop-ins for root.
-func TestPodman6Config(t *testing.T) {
+func TestPodman6DefaultsAndDropInsAreRead(t *testing.T) {
 	root := t.TempDir()
 	for path, text := range map[string]string{
 		"usr/share/containers/registries.conf":            "[aliases]\na='vendor.example/a'",

@@ -38,8 +38,8 @@ func halfWritten(t *testing.T, s *Store, digest string, b []byte) (finish func(r
 	}
 }
 
-// TestFollow checks that a follower gets data before the write ends, and reaches the end only of a verified blob.
-func TestFollow(t *testing.T) {
+// A follower gets data before the write ends, and reaches the end only of a verified blob.
+func TestFollowerReadsABlobDuringItsWrite(t *testing.T) {
 	b := content(1, 200_000)
 	for name, c := range map[string]struct {
 		rest io.Reader
@@ -74,8 +74,8 @@ func TestFollow(t *testing.T) {
 	}
 }
 
-// TestFollowNeighbour checks that a node gets a blob from a neighbor that is still downloading it, without using the uplink.
-func TestFollowNeighbour(t *testing.T) {
+// A node gets a blob from a neighbor that is still downloading it, without using the uplink.
+func TestNodeFollowsANeighborsDownload(t *testing.T) {
 	b := content(1, 400_000)
 	for _, name := range []string{"follows", "older", "interrupted", "corrupt"} {
 		synctest.Test(t, func(t *testing.T) {

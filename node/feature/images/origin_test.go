@@ -301,7 +301,7 @@ pull-from-mirror = "digest-only"
 	}
 }
 
-func TestRetryAfter(t *testing.T) {
+func TestRetryAfterIsReportedWithoutARetry(t *testing.T) {
 	host, origin, server := shop(t)
 	var methods atomic.Value
 	methods.Store("")

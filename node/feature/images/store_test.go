@@ -77,7 +77,7 @@ func TestPartTornByAPowerCutIsRestarted(t *testing.T) {
 	put(t, s, b)
 }
 
-func TestDigestMismatch(t *testing.T) {
+func TestBlobWithAWrongDigestIsDiscarded(t *testing.T) {
 	s, _ := newStore(t, 1<<20)
 	d := digestOf([]byte("right"))
 	for _, wrong := range []string{"wrong", "right and more"} {

@@ -30,7 +30,7 @@ func (c *checkCounter) Pull(ctx context.Context, ref string, o podman.PullOption
 	return c.Engine.Pull(ctx, ref, o, progress)
 }
 
-func TestRestartAfterPull(t *testing.T) {
+func TestUnsyncedImageIsCheckedAfterARestart(t *testing.T) {
 	for name, tc := range map[string]struct {
 		incomplete, sync, syncFails, pullDuringSync, damaged bool
 		checks, pulls                                        int

@@ -242,7 +242,7 @@ func TestRotationWithinASecond(t *testing.T) {
 	}
 }
 
-func TestClockGoesBack(t *testing.T) {
+func TestLinesAreSentAfterTheClockGoesBack(t *testing.T) {
 	b := newBoard(t)
 	b.start()
 	b.write(10, 0)
@@ -253,7 +253,7 @@ func TestClockGoesBack(t *testing.T) {
 	b.await("the line that is older, and no other", func() bool { return len(b.got) == 11 && b.got[10] == "10" })
 }
 
-func TestTargetThatNobodyHasIsAbandoned(t *testing.T) {
+func TestUnusedTargetIsAbandoned(t *testing.T) {
 	b := newBoard(t)
 	b.abandon = time.Nanosecond
 	b.start()

@@ -28,7 +28,7 @@ func pushTo(t *testing.T, query, credential string, handler http.HandlerFunc) er
 	return l.send(t.Context(), "home", "roof", oneLine("hello"))
 }
 
-func TestLokiTenant(t *testing.T) {
+func TestLokiTenantComesFromTheURLOrUser(t *testing.T) {
 	for _, x := range []struct{ query, credential, want string }{
 		{"", "", "piccolo"}, {"", "anna:pw", "anna"}, {"", "token", ""}, {"tenant=farm", "anna:pw", "farm"},
 	} {
@@ -43,8 +43,8 @@ func TestLokiTenant(t *testing.T) {
 	}
 }
 
-// TestLokiRefusals: lines are dropped only if they are the cause, and the error has the server's text.
-func TestLokiRefusals(t *testing.T) {
+// TestOnlyLinesThatLokiRejectsAreDropped: lines are dropped only if they are the cause, and the error has the server's text.
+func TestOnlyLinesThatLokiRejectsAreDropped(t *testing.T) {
 	for _, x := range []struct {
 		status  int
 		text    string

@@ -38,7 +38,7 @@ func TestSubsRebootFirstAndTheLeaderLast(t *testing.T) {
 	}
 }
 
-func TestAdvance(t *testing.T) {
+func TestStepAdvancesOnlyWhenItIsSafe(t *testing.T) {
 	type change func(*facts, *Reboot)
 	lose := func(n int) change {
 		return func(f *facts, _ *Reboot) { f.nodes[n].Reasons = topology.Reasons{topology.ReasonUnreachable} }
@@ -103,7 +103,7 @@ func TestAdvance(t *testing.T) {
 }
 
 // A lone master drains itself and orders its own reboot, which this test does not carry out.
-func TestLoneMaster(t *testing.T) {
+func TestLoneMasterRebootsItself(t *testing.T) {
 	t.Parallel()
 	c, ctx, ordered := featuretest.Start(t, Serve, func(h *feature.Host) {
 		op.Handle(h.Router, volume.List, func(context.Context, auth.Principal, volume.VolumeQuery) ([]volume.VolumeCopy, error) {
@@ -145,7 +145,7 @@ func TestLoneMaster(t *testing.T) {
 	}
 }
 
-func TestNewerKernel(t *testing.T) {
+func TestNewerKernelOfTheSameFlavorIsFound(t *testing.T) {
 	for _, c := range []struct {
 		running, other string
 		want           bool

@@ -21,7 +21,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestWindowOpen(t *testing.T) {
+func TestWindowOpensOncePerScheduledTime(t *testing.T) {
 	r, err := rule.ForReboots(topology.RebootSchedule{At: "0 4 * * sun"})
 	runtest.OK(t, err)
 	due := time.Date(2027, 1, 3, 4, 0, 0, 0, time.UTC)
@@ -59,7 +59,7 @@ func TestFailedRebootSuspendsTheSchedule(t *testing.T) {
 }
 
 // The schedule waits for a lost node, reboots only the node that needs it, and is suspended by a failure.
-func TestSchedule(t *testing.T) {
+func TestScheduleRebootsOnlyIfNeeded(t *testing.T) {
 	t.Parallel()
 	var reboots *records.Direct[Reboot]
 	c, ctx := featuretest.Start(t, Serve, func(h *feature.Host) {

@@ -110,7 +110,7 @@ func TestTransientFaultIsIgnored(t *testing.T) {
 	})
 }
 
-func TestFailedRepair(t *testing.T) {
+func TestFailedRepairIsReportedAndRetried(t *testing.T) {
 	run(t, func(r *rig) {
 		r.change(errors.New("denied"))
 		r.after(interval, 0, "")
@@ -159,7 +159,7 @@ func TestPostponedRepair(t *testing.T) {
 	})
 }
 
-func TestContestedRepair(t *testing.T) {
+func TestContestedRepairRaisesAnAlert(t *testing.T) {
 	run(t, func(r *rig) {
 		for n := 1; n < contestedRepairs; n++ {
 			r.change(nil)
@@ -210,7 +210,7 @@ func TestSocketFaults(t *testing.T) {
 	}
 }
 
-func TestWantedSettings(t *testing.T) {
+func TestSettingsDependOnTheNetworksInUse(t *testing.T) {
 	ours := map[string]string{workload.LabelCluster: "c"}
 	networks := []podman.Network{
 		{Name: "front", Driver: "bridge", Interface: "podman1"}, {Name: "back", Driver: "bridge", Interface: "podman2", Internal: true},

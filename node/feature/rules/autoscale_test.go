@@ -75,7 +75,7 @@ func TestAutoscaleDoesNotFlap(t *testing.T) {
 	}
 }
 
-func TestAutoscaleTargets(t *testing.T) {
+func TestAutoscaleFollowsItsTarget(t *testing.T) {
 	app := workload.App{Signals: map[string]workload.Signal{"queue": {Default: 0.0}}}
 	for _, target := range []workload.Autoscale{{Min: 1, Max: 5, Memory: 100}, {Min: 1, Max: 5, Signal: "queue", PerInstance: 100}} {
 		for total, want := range map[float64]string{303: "grow", 300: "", 162: "", 159: "shrink"} {
@@ -107,7 +107,7 @@ func TestUnplacedReplicaBlocksOnlyGrowth(t *testing.T) {
 	}
 }
 
-func TestSumMetrics(t *testing.T) {
+func TestSamplesOfAMetricAreSummed(t *testing.T) {
 	for text, want := range map[string]map[string]float64{
 		"# TYPE queue gauge\nqueue 3\nqueue_total 9\n":    {"q": 3},
 		"queue{a=\"x} 7\"} 1.5 1700000000\nqueue{} 2e1\n": {"q": 21.5},

@@ -183,7 +183,7 @@ func TestSignalsAndLevels(t *testing.T) {
 	runtest.Until(t, "the records go with the app", func() bool { return len(c.s.rules.All())+len(c.s.signals.All()) == 0 })
 }
 
-func TestRunByHand(t *testing.T) {
+func TestManualRunIsCheckedAndAudited(t *testing.T) {
 	const failure = "no registry" + api.LastOutput + "password"
 	var broken atomic.Bool
 	c := start(t, func(s *server) {

@@ -34,7 +34,7 @@ func writeFiles(t *testing.T, dir string, files map[string]string) {
 	}
 }
 
-func TestListDisks(t *testing.T) {
+func TestDisksAreListedWithUsageAndFaults(t *testing.T) {
 	sys := t.TempDir()
 	writeFiles(t, sys, map[string]string{
 		"block/loop0/size": "2048", "block/loop0/dev": "7:0", "block/zram0/size": "2048", "block/mmcblk1boot0/size": "2048", "block/sdc/size": "0",
@@ -138,7 +138,7 @@ func TestUnsuitableDisksAreRefused(t *testing.T) {
 }
 
 // A move that cannot reboot its node must not stay pending, and must not cancel one whose reboot is in progress.
-func TestMove(t *testing.T) {
+func TestMoveWithoutARebootIsCanceled(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
 	var steps []string

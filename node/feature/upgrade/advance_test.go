@@ -128,7 +128,7 @@ func TestOneSubUpgradesBeforeTheMasters(t *testing.T) {
 	}
 }
 
-func TestPlanRefusals(t *testing.T) {
+func TestImpossibleUpgradesAreRefused(t *testing.T) {
 	for want, change := range map[string]func(*world, *release.Manifest){
 		"no tarball for armv6, which s1 needs": func(w *world, _ *release.Manifest) {
 			w.get("s1").Platform = topology.Platform{Arch: "arm", Variant: "v6"}

@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestRestoreAudit(t *testing.T) {
+func TestAuditNamesARestoresOptions(t *testing.T) {
 	got, _ := Restore.Audit(RestoreRequest{From: "nas", Key: "secret", At: time.Unix(0, 0), Snapshot: "s", As: "old"})
 	if want := "restore volume from nas to snapshot s at 1970-01-01T00:00:00Z as old"; got != want {
 		t.Errorf("got %q, want %q", got, want)

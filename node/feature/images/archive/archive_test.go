@@ -135,7 +135,7 @@ func TestDockerArchiveUnpacksReproducibly(t *testing.T) {
 	}
 }
 
-func TestOCI(t *testing.T) {
+func TestOCIArchiveKeepsItsDigestAndPlatforms(t *testing.T) {
 	arm, amd := picture(t, "arm64"), picture(t, "amd64")
 	both := mutate.AppendManifests(empty.Index,
 		mutate.IndexAddendum{Add: arm, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: "arm64"}}},
@@ -223,7 +223,7 @@ func TestDocker25ArchiveIsAccepted(t *testing.T) {
 	}
 }
 
-func TestCompressedAndStrange(t *testing.T) {
+func TestCompressedArchiveIsReadAndOtherFilesAreRefused(t *testing.T) {
 	text, err := os.ReadFile(dockerArchive(t, map[string]v1.Image{"app:1": picture(t, "arm64")}))
 	must(t, err)
 	var packed bytes.Buffer

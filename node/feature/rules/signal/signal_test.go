@@ -16,7 +16,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestDecode(t *testing.T) {
+func TestPayloadIsDecodedAsTheSignalsType(t *testing.T) {
 	for _, c := range []struct {
 		def            any
 		field, payload string
@@ -92,7 +92,7 @@ func TestMessagesAndExpiry(t *testing.T) {
 }
 
 // Every connection logs in and subscribes.
-func TestReconnect(t *testing.T) {
+func TestEachConnectionLogsInAndSubscribes(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

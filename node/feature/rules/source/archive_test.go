@@ -52,7 +52,7 @@ func unpacked(content []byte, dir string) (*archive, error) {
 	return a, a.unpack(bytes.NewReader(content), dir)
 }
 
-func TestUnpack(t *testing.T) {
+func TestOnlyValidArchivesAreUnpacked(t *testing.T) {
 	good := tarOf(t, "ops/link", "->shop", "ops/shop/compose.yaml", "x", "ops/shop/conf/a", "y", "ops/shopping/b", "z")
 	for _, content := range [][]byte{good, zipped(good)} {
 		a, err := unpacked(content, "shop")
@@ -90,7 +90,7 @@ func TestUnpack(t *testing.T) {
 	}
 }
 
-func TestFetch(t *testing.T) {
+func TestFetchFollowsOnlySafeRedirects(t *testing.T) {
 	content := tarOf(t, "ops/compose.yaml", "x")
 	other := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization")+r.Referer() != "" {

@@ -26,7 +26,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-func TestRepositoryURL(t *testing.T) {
+func TestRepositoryURLFindsItsArchive(t *testing.T) {
 	r := start(t)
 	server, _, _ := strings.Cut(r.source.URL, "/ops.tar")
 	follow := func(path string) error {

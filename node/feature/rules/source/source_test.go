@@ -99,7 +99,7 @@ func (r *repository) sync(want string, revision int) {
 	}
 }
 
-func TestSync(t *testing.T) {
+func TestSyncDeploysOnlyValidCommits(t *testing.T) {
 	r, ctx := start(t), t.Context()
 	const keys = "secrets: [granted], volumes: ['./conf/a:/a:ro']"
 	r.commit(keys, "1")
@@ -168,7 +168,7 @@ func TestSync(t *testing.T) {
 	}
 }
 
-func TestTrusted(t *testing.T) {
+func TestHostAccessNeedsTrust(t *testing.T) {
 	r := start(t)
 	r.commit("privileged: true", "")
 	_, err := r.follow(auth.RoleAdmin)
@@ -182,7 +182,7 @@ func TestTrusted(t *testing.T) {
 	r.sync("revision 2", 2)
 }
 
-func TestInvalidSource(t *testing.T) {
+func TestInvalidSourceIsRefused(t *testing.T) {
 	for _, from := range []workload.Source{
 		{URL: "http://example.org/a.tar"}, {URL: "https://me:token@example.org/a.tar"}, {URL: "https:///a.tar"},
 		{URL: "https://example.org/a.tar", Path: "../a"}, {URL: "https://example.org/a.tar", Every: minEvery - 1},

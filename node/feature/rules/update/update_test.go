@@ -103,7 +103,7 @@ func (s *shop) want(message string, revision, alerts int) {
 	}
 }
 
-func TestUpdate(t *testing.T) {
+func TestUpdateDeploysNewImages(t *testing.T) {
 	s := start(t, workload.Rule{Name: "update", Do: workload.DoUpdate, Wait: topology.Duration(72 * time.Hour)})
 	s.want("no new image", 1, 0)
 
@@ -185,7 +185,7 @@ func TestRefusedUpdateKeepsTheTag(t *testing.T) {
 	}
 }
 
-func TestCheck(t *testing.T) {
+func TestCheckAnnouncesNewImages(t *testing.T) {
 	s := start(t, workload.Rule{Name: "check", Do: workload.DoCheck})
 	s.current = image(2, "linux/amd64")
 	s.want("has had a new image", 1, 2)

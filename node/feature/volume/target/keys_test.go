@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestReadKeys(t *testing.T) {
+func TestKeysAreReadFromCommonFormats(t *testing.T) {
 	const secret = "s/+#;="
 	const ini = "aws_access_key_id = ID\naws_secret_access_key = KEY\n"
 	const other = "aws_access_key_id=x\naws_secret_access_key=y\naws_session_token=z\nregion=r\n"

@@ -26,7 +26,7 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-func TestRetryLimits(t *testing.T) {
+func TestRetriesAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r retrier
 		for i, step := range []struct {

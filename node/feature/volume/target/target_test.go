@@ -118,7 +118,7 @@ func TestInvalidTargetIsRefusedWithItsCause(t *testing.T) {
 	}
 }
 
-func TestS3ServerThatLies(t *testing.T) {
+func TestFaultyS3ServerIsDetected(t *testing.T) {
 	serve := func(status int, body string) Target {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			io.Copy(io.Discard, r.Body)

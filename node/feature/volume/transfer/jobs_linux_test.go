@@ -84,7 +84,7 @@ func TestRoundTripAsRoot(t *testing.T) {
 	TestRoundTrip(t)
 }
 
-func TestSingleFile(t *testing.T) {
+func TestSingleFileSurvivesARoundTrip(t *testing.T) {
 	from, to := filepath.Join(t.TempDir(), "app.conf"), filepath.Join(t.TempDir(), "app.conf")
 	must(t, os.WriteFile(from, []byte("text"), 0o640))
 	for _, o := range []Options{{File: true}, {}} { // the second import finds the file
@@ -130,7 +130,7 @@ func archiveOf(t testing.TB, entries ...tar.Header) []byte {
 	return out.Bytes()
 }
 
-func TestStrip(t *testing.T) {
+func TestImportStripsLeadingComponents(t *testing.T) {
 	to := Place{Path: t.TempDir()}
 	archive := archiveOf(t, tar.Header{Name: "dbdata/", Typeflag: tar.TypeDir}, tar.Header{Name: "dbdata/a/b"},
 		tar.Header{Name: "dbdata/c", Typeflag: tar.TypeLink, Linkname: "dbdata/a/b"})
@@ -218,7 +218,7 @@ func TestFileReplacesLinkWithoutFollowingIt(t *testing.T) {
 	}
 }
 
-func TestSkipDevices(t *testing.T) {
+func TestDevicesAreSkippedOnRequest(t *testing.T) {
 	to := Place{Path: t.TempDir()}
 	archive := archiveOf(t, tar.Header{Name: "null", Typeflag: tar.TypeChar},
 		tar.Header{Name: "link", Typeflag: tar.TypeLink, Linkname: "null"}, tar.Header{Name: "file"})
