@@ -24,7 +24,7 @@ func TestFutureTimeIsShownAsClockError(t *testing.T) {
 	a, later := newApp(Streams{Err: &printed}, Environment{}), now.Add(time.Hour)
 	a.Now = func() time.Time { return now }
 	if a.PrintStaleNotice(&later); !strings.Contains(printed.String(), "(this node's clock is behind): this node's local view") {
-		t.Errorf("notice = %q, want a note about the clock",printed.String())
+		t.Errorf("notice = %q, want a note about the clock", printed.String())
 	}
 }
 

@@ -372,7 +372,7 @@ func TestCheck(t *testing.T) {
 	b.did = nil
 	b.want(5, b.do(t.Context(), "check", "--fix", "--master", "manual"), "None of these problems can be fixed automatically.", "", "check manual true")
 	if !strings.Contains(b.out.String(), "gossip          skipped") {
-		t.Errorf("output = %q, want the gossip check skipped",b.out.String())
+		t.Errorf("output = %q, want the gossip check skipped", b.out.String())
 	}
 	b.did, b.member = nil, true
 	b.want(5, b.do(t.Context(), "check"), "This node is NotReady until the errors are fixed.", "", "check  false")

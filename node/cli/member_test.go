@@ -140,7 +140,7 @@ func TestLeaveAndReset(t *testing.T) {
 	b.serve()
 	b.want(0, b.do(t.Context(), "leave", "--yes"), "has left its cluster", "", "disable")
 	if got := <-b.daemon.last; got != "leave" {
-		t.Errorf("the daemon received %q, want leave",got)
+		t.Errorf("the daemon received %q, want leave", got)
 	}
 	b.did = nil
 	b.want(0, b.do(t.Context(), "reset", "-y"), "Deleted the node in "+b.env["PICCOLO_DATA_DIR"], "", "reset", "disable")

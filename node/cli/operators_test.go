@@ -90,6 +90,6 @@ func TestVerifyExport(t *testing.T) {
 func TestSparklineScalesValuesAndShowsGaps(t *testing.T) {
 	values := []*float32{new(float32(0)), nil, new(float32(35)), new(float32(70))}
 	if got := containercmd.Sparkline(values) + fmt.Sprint(containercmd.MetricCells("cpu_percent", values)); got != "▁·▅█[CPU 0% 35% 70%]" {
-		t.Errorf("sparkline and cells = %q, want a rising line with one gap, and 0%%, 35%% and 70%%",got)
+		t.Errorf("sparkline and cells = %q, want a rising line with one gap, and 0%%, 35%% and 70%%", got)
 	}
 }
