@@ -7,7 +7,7 @@ import (
 	"context"
 	"io"
 
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon"
@@ -91,7 +91,7 @@ func Restore(ctx context.Context, o RestoreOptions) (RestoreResult, error) {
 // VerifyBackup checks a backup, and its encrypted contents if key is not nil.
 //
 // Deprecated: Run piccolo backup verify.
-func VerifyBackup(ctx context.Context, r io.Reader, key *backup.Key) (Verified, error) {
+func VerifyBackup(ctx context.Context, r io.Reader, key *clusterbackup.Key) (Verified, error) {
 	return setup.VerifyBackup(ctx, r, key)
 }
 

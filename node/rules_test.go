@@ -65,7 +65,7 @@ var owners = []struct {
 	{"github.com/eclipse/paho", []string{"node/feature/rules/signal"}},
 	{"github.com/wneessen/go-mail", []string{"node/alerting/channel"}},
 	{"aead.dev/minisign", []string{"node/host/release", "scripts/release", "scripts/chaos/life"}},
-	{"filippo.io/age", []string{"node/api/backup"}},
+	{"filippo.io/age", []string{"node/api/clusterbackup"}},
 	{"github.com/aws/", []string{"node/feature/volume/target"}},
 	{"github.com/pkg/sftp", []string{"node/feature/volume/target"}},
 	{"github.com/compose-spec/compose-go", []string{"node/workload/compose"}},

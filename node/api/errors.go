@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"strings"
 
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload/compose"
@@ -279,12 +279,12 @@ func kindOf(err error) Kind {
 		{auth.ErrTokenExpired, KindDenied},
 		{auth.ErrTokenRole, KindDenied},
 		{auth.ErrTokenUsed, KindDenied},
-		{backup.ErrNotBundle, KindInvalid},
-		{backup.ErrNewer, KindInvalid},
-		{backup.ErrDamaged, KindInvalid},
-		{backup.ErrBadKey, KindInvalid},
-		{backup.ErrWrongKey, KindDenied},
-		{backup.ErrOtherCluster, KindDenied},
+		{clusterbackup.ErrNotBundle, KindInvalid},
+		{clusterbackup.ErrNewer, KindInvalid},
+		{clusterbackup.ErrDamaged, KindInvalid},
+		{clusterbackup.ErrBadKey, KindInvalid},
+		{clusterbackup.ErrWrongKey, KindDenied},
+		{clusterbackup.ErrOtherCluster, KindDenied},
 		{context.DeadlineExceeded, KindUnavailable},
 		{context.Canceled, KindUnavailable},
 	} {

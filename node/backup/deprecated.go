@@ -4,59 +4,59 @@ import (
 	"io"
 	"time"
 
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 )
 
 // A backup and its recovery key.
 type (
-	Info     = backup.Info
-	Key      = backup.Key
-	Manifest = backup.Manifest
-	Parts    = backup.Parts
+	Info     = clusterbackup.Info
+	Key      = clusterbackup.Key
+	Manifest = clusterbackup.Manifest
+	Parts    = clusterbackup.Parts
 )
 
 // Size limits, and the names of the parts.
 const (
-	MaxKeyFile   = backup.MaxKeyFile
-	MaxSnapshot  = backup.MaxSnapshot
-	CACertName   = backup.CACertName
-	CAKeyName    = backup.CAKeyName
-	StoreKeyName = backup.StoreKeyName
-	GossipName   = backup.GossipName
-	SnapshotName = backup.SnapshotName
+	MaxKeyFile   = clusterbackup.MaxKeyFile
+	MaxSnapshot  = clusterbackup.MaxSnapshot
+	CACertName   = clusterbackup.CACertName
+	CAKeyName    = clusterbackup.CAKeyName
+	StoreKeyName = clusterbackup.StoreKeyName
+	GossipName   = clusterbackup.GossipName
+	SnapshotName = clusterbackup.SnapshotName
 )
 
 // Errors from reading a backup or a key.
 var (
-	ErrNotBundle    = backup.ErrNotBundle
-	ErrNewer        = backup.ErrNewer
-	ErrDamaged      = backup.ErrDamaged
-	ErrWrongKey     = backup.ErrWrongKey
-	ErrOtherCluster = backup.ErrOtherCluster
-	ErrBadKey       = backup.ErrBadKey
+	ErrNotBundle    = clusterbackup.ErrNotBundle
+	ErrNewer        = clusterbackup.ErrNewer
+	ErrDamaged      = clusterbackup.ErrDamaged
+	ErrWrongKey     = clusterbackup.ErrWrongKey
+	ErrOtherCluster = clusterbackup.ErrOtherCluster
+	ErrBadKey       = clusterbackup.ErrBadKey
 )
 
-// NewKey calls [backup.NewKey].
+// NewKey calls [clusterbackup.NewKey].
 func NewKey(cluster, fingerprint string, now time.Time) (Key, error) {
-	return backup.NewKey(cluster, fingerprint, now)
+	return clusterbackup.NewKey(cluster, fingerprint, now)
 }
 
-// ParseKey calls [backup.ParseKey].
-func ParseKey(text []byte) (Key, error) { return backup.ParseKey(text) }
+// ParseKey calls [clusterbackup.ParseKey].
+func ParseKey(text []byte) (Key, error) { return clusterbackup.ParseKey(text) }
 
-// ValidateRecipient calls [backup.ValidateRecipient].
-func ValidateRecipient(recipient string) error { return backup.ValidateRecipient(recipient) }
+// ValidateRecipient calls [clusterbackup.ValidateRecipient].
+func ValidateRecipient(recipient string) error { return clusterbackup.ValidateRecipient(recipient) }
 
-// ReadManifest calls [backup.ReadManifest].
-func ReadManifest(r io.Reader) (Manifest, error) { return backup.ReadManifest(r) }
+// ReadManifest calls [clusterbackup.ReadManifest].
+func ReadManifest(r io.Reader) (Manifest, error) { return clusterbackup.ReadManifest(r) }
 
-// Check calls [backup.Check].
-func Check(r io.Reader) (Info, error) { return backup.Check(r) }
+// Check calls [clusterbackup.Check].
+func Check(r io.Reader) (Info, error) { return clusterbackup.Check(r) }
 
-// Open calls [backup.Open].
+// Open calls [clusterbackup.Open].
 func Open(r io.Reader, key Key, take func(m Manifest, name string, part io.Reader) error) (Info, error) {
-	return backup.Open(r, key, take)
+	return clusterbackup.Open(r, key, take)
 }
 
-// Write calls [backup.Write].
-func Write(w io.Writer, m Manifest, p Parts) (Info, error) { return backup.Write(w, m, p) }
+// Write calls [clusterbackup.Write].
+func Write(w io.Writer, m Manifest, p Parts) (Info, error) { return clusterbackup.Write(w, m, p) }

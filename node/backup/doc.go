@@ -1,4 +1,4 @@
-// Package backup is the former import path of the types that node.VerifyBackup takes and returns.
+// Package backup is a former import path of the types that node.VerifyBackup takes and returns.
 //
-// Deprecated: Use piccolo.io/piccolo/node/api/backup.
+// Deprecated: Use piccolo.io/piccolo/node/api/clusterbackup.
 package backup

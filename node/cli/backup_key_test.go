@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 )
 
 // The key file must be kept if the response was lost, because the masters may have accepted the key.
@@ -32,7 +32,7 @@ func TestRecoveryKeyKeptIfPossiblyActive(t *testing.T) {
 			text, err := os.ReadFile(file)
 			if x.stays {
 				if err == nil {
-					_, err = backup.ParseKey(text)
+					_, err = clusterbackup.ParseKey(text)
 				}
 				if err != nil {
 					t.Error(err)

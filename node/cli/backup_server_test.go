@@ -9,25 +9,25 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/workload"
 )
 
 const farmFingerprint = "0123456789abcdef0123456789abcdef"
 
 // farmKey creates a recovery key for the fake cluster.
-func farmKey() (backup.Key, error) {
-	return backup.NewKey("farm", farmFingerprint, time.Date(2026, 11, 1, 0, 0, 0, 0, time.UTC))
+func farmKey() (clusterbackup.Key, error) {
+	return clusterbackup.NewKey("farm", farmFingerprint, time.Date(2026, 11, 1, 0, 0, 0, 0, time.UTC))
 }
 
 // bundle returns a backup of the fake cluster. Its snapshot is not a valid store.
 func (f *fakeServer) bundle() ([]byte, error) {
 	const snapshot = "no database"
 	var out bytes.Buffer
-	_, err := backup.Write(&out, backup.Manifest{
+	_, err := clusterbackup.Write(&out, clusterbackup.Manifest{
 		ClusterID: "c-0123456789ab", Cluster: "farm", Fingerprint: farmFingerprint, Epoch: 1, Revision: 42, Time: f.past(3 * time.Minute),
 		Node: "board-1", Version: "v1.2.3", Recipient: f.key.Recipient(), SnapshotBytes: int64(len(snapshot)), Complete: !f.minority,
-	}, backup.Parts{CACert: []byte("c"), CAKey: []byte("k"), StoreKey: []byte("s"), GossipKeys: []byte("g"), Snapshot: strings.NewReader(snapshot)})
+	}, clusterbackup.Parts{CACert: []byte("c"), CAKey: []byte("k"), StoreKey: []byte("s"), GossipKeys: []byte("g"), Snapshot: strings.NewReader(snapshot)})
 	return out.Bytes(), err
 }
 

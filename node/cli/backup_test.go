@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/cli/internal/boardcmd"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/feature/install/setup"
@@ -35,7 +35,7 @@ func TestBackupToStandardOutput(t *testing.T) {
 	b := newBench(t)
 	b.serve()
 	b.want(0, b.do(t.Context(), "backup", "save", "-"), "piccolo backup 1", "Backup of cluster farm: revision 42")
-	if _, err := backup.Check(bytes.NewReader(b.out.Bytes())); err != nil {
+	if _, err := clusterbackup.Check(bytes.NewReader(b.out.Bytes())); err != nil {
 		t.Error(err)
 	}
 	b.out.Reset()
@@ -115,7 +115,7 @@ func TestRestoreChecksItsInputFirst(t *testing.T) {
 	b.want(2, b.do(t.Context(), "backup", "restore", file, "--key", keyFile+"x"), "", "read the recovery key")
 	b.want(2, b.do(t.Context(), "backup", "restore", file, "--key", file), "", "recovery key")
 	b.want(3, b.do(t.Context(), "backup", "restore", file+"x", "--key", keyFile), "", "open backup")
-	b.fail = &backupError{backup.ErrOtherCluster}
+	b.fail = &backupError{clusterbackup.ErrOtherCluster}
 	b.want(6, b.do(t.Context(), "backup", "restore", file, "--key", keyFile), "", "different clusters", "restore")
 	for _, from := range []string{file, "-"} {
 		key := b.daemon.key
@@ -136,7 +136,7 @@ func (e *backupError) Unwrap() error { return e.error }
 // restore is the fake machine's restore. It only verifies the checksum.
 func (b *bench) restore(_ context.Context, o setup.RestoreOptions) (setup.RestoreResult, error) {
 	b.did, b.restored = append(b.did, "restore"), o
-	info, err := backup.Check(o.Backup)
+	info, err := clusterbackup.Check(o.Backup)
 	if err = errors.Join(err, b.fail); err != nil {
 		return setup.RestoreResult{}, err
 	}

@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/node/feature/editor"
 	"piccolo.io/piccolo/node/feature/install/provision"
 	"piccolo.io/piccolo/node/feature/notes"
-	volumebackup "piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 )

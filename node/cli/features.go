@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/node/feature/upgrade"
 	"piccolo.io/piccolo/node/feature/users"
 	"piccolo.io/piccolo/node/feature/volume"
-	"piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 )
 
 func featureCommands() []op.Command {
@@ -31,6 +31,6 @@ func featureCommands() []op.Command {
 		upgrade.Commands(),
 		users.Commands(),
 		volume.Commands(),
-		backup.Commands(),
+		volumebackup.Commands(),
 	)
 }

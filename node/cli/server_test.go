@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
@@ -38,7 +38,7 @@ type fakeServer struct {
 	single bool
 	// stopped makes the app shop stopped.
 	stopped bool
-	key     backup.Key
+	key     clusterbackup.Key
 	// status of the first node on the watch stream.
 	status topology.NodeStatus
 	// keyError is the response to a new recovery key, or nil to accept it.

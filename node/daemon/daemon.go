@@ -7,6 +7,7 @@ import (
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/clusterbackup/replica"
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/cluster/advertise"
@@ -18,7 +19,6 @@ import (
 	"piccolo.io/piccolo/node/cluster/mesh"
 	"piccolo.io/piccolo/node/cluster/planrelay"
 	"piccolo.io/piccolo/node/feature"
-	"piccolo.io/piccolo/node/feature/backupreplica"
 	"piccolo.io/piccolo/node/feature/files"
 	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/feature/images/distribution"
@@ -74,7 +74,7 @@ type daemon struct {
 	host       *feature.Host
 	logs       *logShipping
 	planRelay  *planrelay.Carrier
-	held       *backupreplica.Holder
+	held       *replica.Holder
 	installer  *upgrade.Installer
 	hub        *feed.Hub
 	service    *api.Service

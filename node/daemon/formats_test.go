@@ -34,7 +34,7 @@ func keepers(t *testing.T) []string {
 	t.Helper()
 	dirs := []string{
 		"../../topology", "../../store", "../../store/outbox", "../../gossip", "../agent", "../agent/fencer", "../agent/runner", "../alerting",
-		"../auth", "../api/backup", "../cluster/datadir", "../cluster/planrelay", "../master",
+		"../auth", "../api/clusterbackup", "../cluster/datadir", "../cluster/planrelay", "../master",
 		"../master/history", "../workload", "../workload/addressing",
 	}
 	err := filepath.WalkDir("../feature", func(path string, d fs.DirEntry, err error) error {

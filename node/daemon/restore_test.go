@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/feature/install/setup"
@@ -19,11 +19,11 @@ import (
 )
 
 // recoveryKeyOf reads what init left.
-func recoveryKeyOf(t testing.TB, n *nodetest.Node) backup.Key {
+func recoveryKeyOf(t testing.TB, n *nodetest.Node) clusterbackup.Key {
 	t.Helper()
 	text, err := os.ReadFile(n.Path(datadir.RecoveryKeyFile))
 	ok(t, err)
-	key, err := backup.ParseKey(text)
+	key, err := clusterbackup.ParseKey(text)
 	ok(t, err)
 	return key
 }
@@ -46,7 +46,7 @@ func TestAllMastersLost(t *testing.T) {
 		t.Errorf("the backup is %+v", v)
 	}
 	// A sub may hold a backup from before the last join, and keeps it for most of an hour unless the key changes.
-	key, err = backup.NewKey(key.Cluster, key.Fingerprint, time.Now())
+	key, err = clusterbackup.NewKey(key.Cluster, key.Fingerprint, time.Now())
 	ok(t, err)
 	_, err = burnt.API().SetRecoveryKey(bounded(t), key.Recipient(), true)
 	ok(t, err)
@@ -91,17 +91,17 @@ func TestRestoreRefuses(t *testing.T) {
 	key := recoveryKeyOf(t, c.Master())
 	var saved bytes.Buffer
 	ok(t, c.Master().API().SaveBackup(bounded(t), &saved))
-	other, err := backup.NewKey(key.Cluster, key.Fingerprint, time.Now())
+	other, err := clusterbackup.NewKey(key.Cluster, key.Fingerprint, time.Now())
 	ok(t, err)
 	n := c.Prepare("fresh")
 	n.Options.APIPort, n.Options.EtcdPeerPort = storetest.FreePort(t), storetest.FreePort(t)
 	for name, x := range map[string]struct {
 		data []byte
-		key  backup.Key
+		key  clusterbackup.Key
 		want error
 	}{
-		"truncated":   {saved.Bytes()[:saved.Len()-100], key, backup.ErrDamaged},
-		"another key": {saved.Bytes(), other, backup.ErrWrongKey},
+		"truncated":   {saved.Bytes()[:saved.Len()-100], key, clusterbackup.ErrDamaged},
+		"another key": {saved.Bytes(), other, clusterbackup.ErrWrongKey},
 	} {
 		_, err := setup.Restore(t.Context(), setup.RestoreOptions{InitOptions: setup.InitOptions{Options: n.Options, Name: "fresh"}, Backup: bytes.NewReader(x.data), Key: x.key})
 		if !errors.Is(err, x.want) {

@@ -56,7 +56,7 @@ tags:
 
 # Schemas that are not named after their Go type, and types other than structs that have a schema of their own.
 names:
-  node/feature/volume/backup.Status: BackupStatus
+  node/feature/volume/volumebackup.Status: BackupStatus
   node/feature/volume/target.Config: BackupTargetConfig
   node/alerting.Channel: AlertChannel
   node/alerting.Config: AlertConfig

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/scripts/lab"
 )
 
@@ -194,7 +194,7 @@ func (v *vault) measure() {
 			}
 		}
 	})
-	_, err := backup.Now.Call(v.t.Context(), conn, backup.Selection{Name: "shop/uploads"})
+	_, err := volumebackup.Now.Call(v.t.Context(), conn, volumebackup.Selection{Name: "shop/uploads"})
 	stop()
 	sampling.Wait()
 	v.t.Logf("a backup of 200 MB took %.1f MB of anonymous memory: from %v to %v", float64(most-before)/1e6, idle, busy)
@@ -255,7 +255,7 @@ func (v *vault) restoreInPlace() {
 
 func (v *vault) loseDisk() {
 	master := v.Board(1)
-	var archives []backup.Archive
+	var archives []volumebackup.Archive
 	if err := json.Unmarshal([]byte(master.Exec("piccolo", "backup", "archives", "shop/notes", "-o", "json")), &archives); err != nil || len(archives) != 1 {
 		v.t.Errorf("unchanged data was uploaded again: %v, %v", archives, err)
 	}

@@ -198,7 +198,7 @@ func (a *Agent) Renew(ctx context.Context, csr []byte) (certificate []byte, err 
 	return x.GetCertificate(), fromStatus(err)
 }
 
-// FetchBackup downloads the backup that the node was asked to store and writes it to w. Use backup.Check to verify that
+// FetchBackup downloads the backup that the node was asked to store and writes it to w. Use clusterbackup.Check to verify that
 // it is complete.
 func (a *Agent) FetchBackup(ctx context.Context, node string, w io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)

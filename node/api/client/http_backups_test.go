@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 )
 
 // failing is a full disk.
@@ -27,9 +27,9 @@ type bundle struct {
 
 func (bundle) Close() error { return nil }
 
-func (b bundle) Write(w io.Writer) (backup.Info, error) {
+func (b bundle) Write(w io.Writer) (clusterbackup.Info, error) {
 	_, err := io.WriteString(w, b.content)
-	return backup.Info{}, errors.Join(err, b.broken)
+	return clusterbackup.Info{}, errors.Join(err, b.broken)
 }
 
 type bundles struct {

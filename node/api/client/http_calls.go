@@ -494,7 +494,7 @@ func (c *HTTP) Backups(ctx context.Context) (Answer[workload.Backups], error) {
 	return Read(ctx, c, api.ListBackups, op.None{})
 }
 
-// SaveBackup creates a backup and streams it to w. Use backup.Check to verify that it is complete.
+// SaveBackup creates a backup and streams it to w. Use clusterbackup.Check to verify that it is complete.
 func (c *HTTP) SaveBackup(ctx context.Context, w io.Writer) error {
 	slow := c.withHeaderTimeout(snapshotTimeout)
 	defer slow.Close()

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
@@ -72,7 +72,7 @@ type Membership struct {
 
 // Rekeyed reports whether the cluster's CA is no longer the one from which its ID was derived.
 func (m Membership) Rekeyed() bool {
-	return m.Fingerprint != "" && m.ClusterID != backup.ClusterIDOf(m.Fingerprint)
+	return m.Fingerprint != "" && m.ClusterID != clusterbackup.ClusterIDOf(m.Fingerprint)
 }
 
 // Pending records a master's unfinished store operations. Each is saved before it runs and is idempotent, so an

@@ -3,14 +3,14 @@ package nodetest
 import (
 	"io"
 
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/store/storetest"
 )
 
 // Restore brings the cluster back from a backup on a fresh machine, at an
 // address of its own, and starts it. It is the cluster's master from then on.
-func (c *Cluster) Restore(name string, from io.Reader, key backup.Key, before ...func(*Node)) (*Node, setup.RestoreResult) {
+func (c *Cluster) Restore(name string, from io.Reader, key clusterbackup.Key, before ...func(*Node)) (*Node, setup.RestoreResult) {
 	c.t.Helper()
 	n := c.Prepare(name)
 	n.Options.APIPort, n.Options.EtcdPeerPort = storetest.FreePort(c.t), storetest.FreePort(c.t)

@@ -21,12 +21,12 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/feature/forecast"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	diskserver "piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
@@ -106,7 +106,7 @@ func (b *board) boot() {
 	b.Run(func(n *feature.Node) {
 		n.Program, n.Podman, n.PodmanRoot = program, b.podman, b.volumes
 		n.Prefetch = func(context.Context, workload.ContainerSpec) error { return nil }
-	}, transfer.ServeNode, place.ServeNode, backup.ServeNode, b.serveDisk)
+	}, transfer.ServeNode, place.ServeNode, volumebackup.ServeNode, b.serveDisk)
 }
 
 func (b *board) report(p workload.Plan, r *workload.Report) {

@@ -17,7 +17,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"piccolo.io/piccolo/node/api"
-	bundle "piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
 )
 
@@ -250,7 +250,7 @@ func save(name string, fill func(io.Writer) error) error {
 		return api.Invalidf("cannot save the archive: the %s format is not supported", ext).
 			WithHint("use a name that ends in .tar, .tar.gz, .tgz or .tar.zst")
 	}
-	if err := bundle.CheckOverwrite(name); err != nil {
+	if err := clusterbackup.CheckOverwrite(name); err != nil {
 		return err
 	}
 	f, err := renameio.NewPendingFile(name,

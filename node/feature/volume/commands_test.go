@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	bundle "piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 )
 
 // wide encodes ASCII text as PowerShell does.
@@ -19,7 +19,7 @@ func wide(text string) string {
 
 // The key must also survive the JSON encoding of the request.
 func TestReadKeyInAnyEncoding(t *testing.T) {
-	key, err := bundle.NewKey("farm", "0123456789abcdef0123456789abcdef", time.Now())
+	key, err := clusterbackup.NewKey("farm", "0123456789abcdef0123456789abcdef", time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	bundle "piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/history"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 )
 
 // DrillRequest selects the backups to test.
@@ -83,7 +83,7 @@ func (s *server) drill(ctx context.Context, _ auth.Principal, r DrillRequest) (o
 type drill struct {
 	*server
 	DrillRequest
-	key bundle.Key
+	key clusterbackup.Key
 	// image is the disk that was rebuilt last, from the given target. The next volume may be on it too.
 	image  *history.Image
 	target string
@@ -104,8 +104,8 @@ func (d *Drilled) check(ctx context.Context) func(io.Reader) error {
 	}
 }
 
-func (x *drill) newest(ctx context.Context, v place.Volume) (*backup.Source, error) {
-	return x.backups.Find(ctx, v.Data, backup.Wanted{Key: x.key, Newest: true, Scheduled: true})
+func (x *drill) newest(ctx context.Context, v place.Volume) (*volumebackup.Source, error) {
+	return x.backups.Find(ctx, v.Data, volumebackup.Wanted{Key: x.key, Newest: true, Scheduled: true})
 }
 
 func (x *drill) plain(ctx context.Context, v place.Volume, d *Drilled) error {
@@ -131,7 +131,7 @@ func (x *drill) protected(ctx context.Context, v place.Volume, d *Drilled) (err 
 	}
 	x.target = d.Target
 	d.Time = x.image.Time
-	return backup.Pipe(func(w io.Writer) error { return x.image.Export(ctx, v.Name, w) }, d.check(ctx))
+	return volumebackup.Pipe(func(w io.Writer) error { return x.image.Export(ctx, v.Name, w) }, d.check(ctx))
 }
 
 func (x *drill) rebuild(ctx context.Context, r *diskRestore) (*history.Image, error) {

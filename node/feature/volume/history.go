@@ -9,11 +9,11 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/feature/volume/history"
 	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -107,7 +107,7 @@ func (s *server) makeSnapshot(
 		return made, err
 	}
 	made, err = s.history.Snapshot(ctx, d, r.Name)
-	return made, backup.Explain(err, "cannot make a snapshot of %s", r.Volume)
+	return made, volumebackup.Explain(err, "cannot make a snapshot of %s", r.Volume)
 }
 
 func (s *server) removeSnapshot(ctx context.Context, p auth.Principal, r SnapshotRequest) error {

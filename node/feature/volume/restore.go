@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	bundle "piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -170,26 +170,26 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 	}
 	var replaced []string
 	for _, done := range out {
-		if done.Skipped == "" && r.As == "" && backup.Join(failures) == nil {
+		if done.Skipped == "" && r.As == "" && volumebackup.Join(failures) == nil {
 			replaced = append(replaced, done.Volume)
 		}
 	}
 	s.places.AwaitStart(ctx, replaced)
-	return out, backup.Join(failures)
+	return out, volumebackup.Join(failures)
 }
 
 // recoveryKey parses the request's key.
-func (r RestoreRequest) recoveryKey() (bundle.Key, error) {
+func (r RestoreRequest) recoveryKey() (clusterbackup.Key, error) {
 	if r.Key == "" {
-		return bundle.Key{}, api.Invalidf("a recovery key is required to read backups").
-			WithHint(bundle.KeyHint)
+		return clusterbackup.Key{}, api.Invalidf("a recovery key is required to read backups").
+			WithHint(clusterbackup.KeyHint)
 	}
-	return bundle.ParseKey([]byte(r.Key))
+	return clusterbackup.ParseKey([]byte(r.Key))
 }
 
 // wanted returns the backups that the request selects.
-func (r RestoreRequest) wanted() (w backup.Wanted, err error) {
-	w = backup.Wanted{From: r.From, TrustOldKeys: r.TrustOldKeys, At: r.At, Deleted: r.Deleted}
+func (r RestoreRequest) wanted() (w volumebackup.Wanted, err error) {
+	w = volumebackup.Wanted{From: r.From, TrustOldKeys: r.TrustOldKeys, At: r.At, Deleted: r.Deleted}
 	w.Key, err = r.recoveryKey()
 	return w, err
 }
@@ -208,7 +208,7 @@ type restore struct {
 
 type restorePart struct {
 	place.Volume
-	source *backup.Source
+	source *volumebackup.Source
 	// missing means that no reachable node has the data.
 	missing bool
 }
@@ -221,7 +221,7 @@ func (x *restore) run(ctx context.Context) (err error) {
 	for _, p := range x.parts {
 		refs = append(refs, p.Ref())
 	}
-	defer func() { err = backup.Explain(err, "cannot restore %s", strings.Join(refs, ", ")) }()
+	defer func() { err = volumebackup.Explain(err, "cannot restore %s", strings.Join(refs, ", ")) }()
 	wanted, err := x.wanted()
 	if err != nil {
 		return err
@@ -299,7 +299,7 @@ func (x *restore) survey(ctx context.Context) error {
 			x.done = append(x.done, Restored{Volume: p.Ref(), Skipped: "its data is missing, and it has no backups"})
 		case x.All && !backedUp:
 		case err != nil && !p.missing:
-			return backup.Explain(err, "cannot restore %s", p.Ref())
+			return volumebackup.Explain(err, "cannot restore %s", p.Ref())
 		case x.All && !p.missing:
 			x.done = append(x.done, Restored{Volume: p.Ref(), Node: n.Name, Skipped: "its data is present"})
 		default:
@@ -531,7 +531,7 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 		Node:         f.Node,
 		TrustOldKeys: f.TrustOldKeys,
 	}
-	if r.At, err = backup.ParseTime(f.At, time.Now()); err != nil {
+	if r.At, err = volumebackup.ParseTime(f.At, time.Now()); err != nil {
 		return out, err
 	}
 	if f.Key != "" {
@@ -584,10 +584,10 @@ func readKey(name string) (string, error) {
 		return "", api.Invalidf("cannot read the recovery key: %w", err)
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, bundle.MaxKeyFile+1))
+	text, err := io.ReadAll(io.LimitReader(f, clusterbackup.MaxKeyFile+1))
 	if err != nil {
 		return "", api.Invalidf("cannot read the recovery key: %w", err)
 	}
-	_, err = bundle.ParseKey(text)
-	return bundle.DecodeText(text), err
+	_, err = clusterbackup.ParseKey(text)
+	return clusterbackup.DecodeText(text), err
 }

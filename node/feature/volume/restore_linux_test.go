@@ -16,11 +16,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/node/api"
-	bundle "piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/target"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/workload"
@@ -30,7 +30,7 @@ import (
 // bundles stands in for the daemon, which creates the cluster's backups.
 type bundles struct {
 	api.Backups
-	key bundle.Key
+	key clusterbackup.Key
 }
 
 func (b bundles) List(context.Context) (workload.Backups, error) {
@@ -39,10 +39,10 @@ func (b bundles) List(context.Context) (workload.Backups, error) {
 
 func (b bundles) Prepare(context.Context) (api.Bundle, error) { return b, nil }
 func (bundles) Close() error                                  { return nil }
-func (bundles) Write(io.Writer) (bundle.Info, error)          { return bundle.Info{}, nil }
+func (bundles) Write(io.Writer) (clusterbackup.Info, error)   { return clusterbackup.Info{}, nil }
 
 // startBackedUpShop starts a plain volume with backups, and returns the board that runs its service.
-func startBackedUpShop(t *testing.T) (c *cluster, on *board, key bundle.Key, usb string) {
+func startBackedUpShop(t *testing.T) (c *cluster, on *board, key clusterbackup.Key, usb string) {
 	usb, ctx := t.TempDir(), t.Context()
 	var st unix.Statx_t
 	if unit.Booted() {
@@ -53,10 +53,10 @@ func startBackedUpShop(t *testing.T) (c *cluster, on *board, key bundle.Key, usb
 	c = startShop(t, workload.Protection{})
 	admin := c.As(auth.RoleAdmin)
 	on = c.running()
-	key, err := bundle.NewKey("home", c.CA.Fingerprint(), time.Now())
+	key, err := clusterbackup.NewKey("home", c.CA.Fingerprint(), time.Now())
 	c.Must(err)
 	c.server.Backups = bundles{key: key}
-	_, err = backup.AddTarget.Call(ctx, admin, backup.TargetRequest{Name: "usb", Config: target.Config{URL: usb}, Node: c.Main.Name})
+	_, err = volumebackup.AddTarget.Call(ctx, admin, volumebackup.TargetRequest{Name: "usb", Config: target.Config{URL: usb}, Node: c.Main.Name})
 	c.Must(err)
 	app := protectedApp("shop", 1, workload.Protection{Backup: workload.BackupPolicy{To: "usb"}})
 	_, err = api.DeployApp.Call(ctx, admin, api.DeployRequest{Name: "shop", App: app})
@@ -77,7 +77,7 @@ func TestRestoreFromALostNode(t *testing.T) {
 			on = b
 		}
 	}
-	_, err := backup.Now.Call(t.Context(), c.As(auth.RoleAdmin), backup.Selection{Name: ref})
+	_, err := volumebackup.Now.Call(t.Context(), c.As(auth.RoleAdmin), volumebackup.Selection{Name: ref})
 	c.Must(err)
 	on.Lose()
 	c.Skip(on.Record().LostAt().Sub(c.Now())) // however long that took
@@ -131,7 +131,7 @@ func TestBackupsFollowIdentity(t *testing.T) {
 	write := func(text string) error { return os.WriteFile(file(), []byte(text), 0o600) }
 	backUp := func(ctx context.Context, changed bool) {
 		t.Helper()
-		list, err := backup.Now.Run(ctx, c.Service.Router, auth.Admin("anna"), backup.Selection{Name: ref})
+		list, err := volumebackup.Now.Run(ctx, c.Service.Router, auth.Admin("anna"), volumebackup.Selection{Name: ref})
 		if err != nil || list[0].Changed != changed {
 			t.Fatalf("the backup is %+v, %v", list, err)
 		}
@@ -149,8 +149,8 @@ func TestBackupsFollowIdentity(t *testing.T) {
 	}
 	wantDeleted := func(want ...bool) {
 		t.Helper()
-		list, err := backup.ListArchives.Call(ctx, admin, backup.ArchivesRequest{Selection: backup.Selection{Name: ref}})
-		if !slices.EqualFunc(list, want, func(a backup.Archive, deleted bool) bool { return a.Deleted == deleted }) {
+		list, err := volumebackup.ListArchives.Call(ctx, admin, volumebackup.ArchivesRequest{Selection: volumebackup.Selection{Name: ref}})
+		if !slices.EqualFunc(list, want, func(a volumebackup.Archive, deleted bool) bool { return a.Deleted == deleted }) {
 			t.Fatalf("the archives are %+v, %v", list, err)
 		}
 	}
@@ -175,25 +175,25 @@ func TestBackupsFollowIdentity(t *testing.T) {
 	wantDeleted(false, false, false)
 
 	c.Must(errors.Join(os.RemoveAll(filepath.Dir(file())), os.Mkdir(filepath.Dir(file()), 0o755), write("new")))
-	_, err := backup.AddTarget.Call(ctx, admin, backup.TargetRequest{Name: "usb", Config: target.Config{URL: usb}, Node: c.Main.Name, Replace: true})
+	_, err := volumebackup.AddTarget.Call(ctx, admin, volumebackup.TargetRequest{Name: "usb", Config: target.Config{URL: usb}, Node: c.Main.Name, Replace: true})
 	c.Must(err) // the leader now reads the target again, as it does after a deploy
 	runtest.Eventually(t, "the new volume has no backup", func() string {
-		list, err := backup.ListStatus.Call(ctx, admin, op.None{})
-		if slices.ContainsFunc(list, func(s backup.Status) bool { return s.Name == ref && s.Archive.Deleted && s.Last.IsZero() }) {
+		list, err := volumebackup.ListStatus.Call(ctx, admin, op.None{})
+		if slices.ContainsFunc(list, func(s volumebackup.Status) bool { return s.Name == ref && s.Archive.Deleted && s.Last.IsZero() }) {
 			return ""
 		}
 		return fmt.Sprint(list, err)
 	})
-	prune := backup.PruneRequest{Selection: backup.Selection{Name: ref}, Deleted: true}
-	_, err = backup.Prune.Call(ctx, admin, prune)
+	prune := volumebackup.PruneRequest{Selection: volumebackup.Selection{Name: ref}, Deleted: true}
+	_, err = volumebackup.Prune.Call(ctx, admin, prune)
 	c.WantError(err, api.KindConflict, "no backup yet")
 	backUp(ctx, false)
 	wantDeleted(true, true, true, false)
 	c.WantError(restore(false), api.KindConflict, "created again")
-	c.wantRecreated(backup.Wanted{Key: key, Newest: true})
+	c.wantRecreated(volumebackup.Wanted{Key: key, Newest: true})
 	restores(true, "precious")
 	restores(true, "precious") // a client may repeat the request
-	_, err = backup.Prune.Call(ctx, admin, prune)
+	_, err = volumebackup.Prune.Call(ctx, admin, prune)
 	c.Must(err)
 	wantDeleted(false)
 	restores(false, "new")
@@ -215,7 +215,7 @@ func TestBackupsFollowIdentity(t *testing.T) {
 }
 
 // wantRecreated checks that a restore which cannot refuse the first backup of a recreated volume can point that out.
-func (c *cluster) wantRecreated(w backup.Wanted) {
+func (c *cluster) wantRecreated(w volumebackup.Wanted) {
 	c.t.Helper()
 	source, err := c.server.backups.Find(c.t.Context(), c.server.places.All()[0].Data, w)
 	c.Must(err)

@@ -7,12 +7,12 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	diskserver "piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/feature/volume/history"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/topology"
 )
@@ -39,7 +39,7 @@ func (s *server) restoreProtected(
 			continue
 		}
 		if err == nil {
-			err = backup.Explain(x.run(ctx, &done), "cannot restore %s", x.volume.Ref())
+			err = volumebackup.Explain(x.run(ctx, &done), "cannot restore %s", x.volume.Ref())
 		}
 		switch failures = append(failures, err); {
 		case err != nil:
@@ -52,7 +52,7 @@ func (s *server) restoreProtected(
 			}
 		}
 	}
-	return out, backup.Join(failures)
+	return out, volumebackup.Join(failures)
 }
 
 // diskRestore is the restore of the disk that has a volume.
@@ -62,8 +62,8 @@ type diskRestore struct {
 	volume place.Volume
 	disk   disk.Record
 	// archive is set if the state is from a time when the volume was a plain one.
-	archive *backup.Source
-	// recreated is backup.Source.Recreated.
+	archive *volumebackup.Source
+	// recreated is volumebackup.Source.Recreated.
 	recreated bool
 	// replaced lists the volumes that get the earlier state.
 	replaced []disk.Volume
@@ -220,7 +220,7 @@ func (x *diskRestore) copyFiles(ctx context.Context, src history.Source, node st
 // copyArchives restores the archives that the volumes of the disk had as plain ones.
 func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done *Restored) error {
 	files := x.unpackOn(to)
-	archives := map[string]*backup.Source{}
+	archives := map[string]*volumebackup.Source{}
 	defer files.close()
 	var need transfer.Space
 	for _, v := range x.disk.Volumes {
@@ -365,7 +365,7 @@ func (s *server) exportProtected(ctx context.Context, v place.Volume, r ExportRe
 		return transfer.On(s.Host, d.Writer).Export(hold.Context(), mounted(d, on), r.To)
 	default:
 		if src, err = s.history.Current(ctx, d); err != nil {
-			err = api.Classify(backup.Explain(err, "cannot export %s", v.Ref())).
+			err = api.Classify(volumebackup.Explain(err, "cannot export %s", v.Ref())).
 				WithHint("use --stop to read its files directly")
 		}
 	}

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api/op"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/history"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -33,7 +33,7 @@ func (u *unpacker) close() {
 }
 
 // prepare does what can fail before anything stops: it verifies an archive, or rebuilds a disk.
-func (u *unpacker) prepare(ctx context.Context, b *backup.Source) error {
+func (u *unpacker) prepare(ctx context.Context, b *volumebackup.Source) error {
 	if b.Disk == "" {
 		return b.Verify(ctx)
 	} else if u.images[b.Name] != nil {
@@ -55,7 +55,7 @@ func (u *unpacker) prepare(ctx context.Context, b *backup.Source) error {
 }
 
 // time returns the time of the state that stage extracts.
-func (u *unpacker) time(b *backup.Source) time.Time {
+func (u *unpacker) time(b *volumebackup.Source) time.Time {
 	if image := u.images[b.Name]; image != nil {
 		return image.Time
 	}
@@ -64,7 +64,7 @@ func (u *unpacker) time(b *backup.Source) time.Time {
 
 // stage extracts a backup beside a place. That of a disk must have been prepared.
 func (u *unpacker) stage(
-	ctx context.Context, b *backup.Source, into transfer.Place,
+	ctx context.Context, b *volumebackup.Source, into transfer.Place,
 ) (staged *transfer.Staged, err error) {
 	if b.Disk != "" {
 		return u.s.stageImage(ctx, u.images[b.Name], b.Volume.Name, u.to.ID, into, b.Options)

@@ -12,18 +12,18 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/volume/anonymous"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/history"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/workload"
 )
 
 type server struct {
 	*feature.Host
 	places    *place.Service
-	backups   *backup.Service
+	backups   *volumebackup.Service
 	disks     *disk.Service
 	history   *history.Service
 	anonymous *anonymous.Service
@@ -50,7 +50,7 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, deploy.CompareFiles, s.compareFiles)
 	op.HandleAction(h.Router, deploy.PrepareFiles, s.prepareFiles)
 	op.Handle(h.Router, Remove, s.remove)
-	s.backups = backup.Serve(h, s.places, s.disks)
+	s.backups = volumebackup.Serve(h, s.places, s.disks)
 	h.DescribeData = s.describeData
 	h.ExpectedDisks = s.disks.Expected
 	op.Handle(h.Router, Restore, s.restore)
@@ -67,7 +67,7 @@ func ServeNode(n *feature.Node) {
 	transfer.ServeNode(n)
 	place.ServeNode(n)
 	anonymous.ServeNode(n)
-	backup.ServeNode(n)
+	volumebackup.ServeNode(n)
 	history.ServeNode(n, disk.ServeNode(n))
 }
 

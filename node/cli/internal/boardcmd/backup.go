@@ -18,13 +18,13 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/install/setup"
-	volumebackup "piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -118,7 +118,7 @@ func (a *Commands) listBackups(c *ucli.Context, conn *client.HTTP, _ []string) e
 }
 
 func (a *Commands) verifyBackup(c *ucli.Context) error {
-	var key *backup.Key
+	var key *clusterbackup.Key
 	if c.IsSet("key") {
 		k, err := ReadRecoveryKey(c.String("key"))
 		if err != nil {
@@ -150,7 +150,7 @@ func (a *Commands) verifyBackup(c *ucli.Context) error {
 
 // backupOutput is the JSON output of backup save and backup verify.
 type backupOutput struct {
-	backup.Manifest
+	clusterbackup.Manifest
 	File   string `json:"file"`
 	Bytes  int64  `json:"bytes"`
 	SHA256 string `json:"sha256"`
@@ -159,7 +159,7 @@ type backupOutput struct {
 	Records int  `json:"records"`
 }
 
-func backupOutputOf(info backup.Info, file string) backupOutput {
+func backupOutputOf(info clusterbackup.Info, file string) backupOutput {
 	return backupOutput{
 		Manifest: info.Manifest,
 		File:     file,
@@ -194,7 +194,7 @@ func (a *Commands) saveBackup(c *ucli.Context, conn *client.HTTP, arg []string) 
 		a.Notef("Backup of cluster %s: revision %d, %s.", info.Cluster, info.Revision, display.Size(info.Bytes))
 		return nil
 	}
-	if err := backup.CheckOverwrite(file); err != nil {
+	if err := clusterbackup.CheckOverwrite(file); err != nil {
 		return err
 	}
 	out, err := renameio.NewPendingFile(file, renameio.WithStaticPermissions(0o600))
@@ -217,20 +217,20 @@ func (a *Commands) saveBackup(c *ucli.Context, conn *client.HTTP, arg []string) 
 	})
 }
 
-func (a *Commands) warnIncomplete(info backup.Info) {
+func (a *Commands) warnIncomplete(info clusterbackup.Info) {
 	if !info.Complete {
 		a.Notef("Warning: the master that created this backup had no quorum, so the latest changes may be missing.")
 	}
 }
 
 // fetchBackup streams a backup to out and verifies its checksum.
-func (a *Commands) fetchBackup(ctx context.Context, conn *client.HTTP, out io.Writer) (info backup.Info, err error) {
+func (a *Commands) fetchBackup(ctx context.Context, conn *client.HTTP, out io.Writer) (info clusterbackup.Info, err error) {
 	a.Step("creating the backup on the master")
 	r, w := io.Pipe()
 	var checkErr error
 	var checking sync.WaitGroup
 	checking.Go(func() {
-		info, checkErr = backup.Check(r)
+		info, checkErr = clusterbackup.Check(r)
 		_, _ = io.Copy(io.Discard, r) // drain the rest of a damaged backup
 	})
 	p := &kit.Progress{Session: a.Session, Writer: out}
@@ -238,7 +238,7 @@ func (a *Commands) fetchBackup(ctx context.Context, conn *client.HTTP, out io.Wr
 	_ = w.CloseWithError(err)
 	p.End()
 	checking.Wait()
-	if err == nil && errors.Is(checkErr, backup.ErrDamaged) {
+	if err == nil && errors.Is(checkErr, clusterbackup.ErrDamaged) {
 		err = api.Unavailablef("the backup download is incomplete or corrupt: %w", checkErr).
 			WithHint("discard the partial output and try again")
 	}
@@ -318,7 +318,7 @@ func (a *Commands) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, arg []str
 			have.CreatedAt.Local().Format(time.DateOnly), display.Sanitize(have.Recipient)).
 			WithHint("use --replace if that key is lost; existing backups still require the old key")
 	}
-	key, err := backup.NewKey(st.Value.Cluster.Name, list.Value.Fingerprint, a.Now())
+	key, err := clusterbackup.NewKey(st.Value.Cluster.Name, list.Value.Fingerprint, a.Now())
 	if err != nil {
 		return err
 	}
@@ -341,7 +341,7 @@ func (a *Commands) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, arg []str
 
 // keyNotSet removes the file of a key that the masters rejected. If the outcome is unknown, it keeps the file, which
 // may be the only key for future backups.
-func keyNotSet(err error, key backup.Key, file string) error {
+func keyNotSet(err error, key clusterbackup.Key, file string) error {
 	switch e := kit.Classify(err); e.Kind {
 	case api.KindUnavailable, api.KindInternal:
 		return &api.Error{
@@ -372,12 +372,12 @@ func (a *Commands) openBackup(name string) (io.ReadCloser, error) {
 }
 
 // ReadRecoveryKey reads and parses the recovery key in file.
-func ReadRecoveryKey(file string) (backup.Key, error) {
-	text, err := kit.ReadSecret("recovery key", file, backup.MaxKeyFile)
+func ReadRecoveryKey(file string) (clusterbackup.Key, error) {
+	text, err := kit.ReadSecret("recovery key", file, clusterbackup.MaxKeyFile)
 	if err != nil {
-		return backup.Key{}, err
+		return clusterbackup.Key{}, err
 	}
-	return backup.ParseKey(text)
+	return clusterbackup.ParseKey(text)
 }
 
 // restoreOutput is the output of `piccolo backup restore -o json`.
@@ -388,7 +388,7 @@ type restoreOutput struct {
 
 func (a *Commands) restoreCluster(c *ucli.Context) error {
 	if !c.IsSet("key") {
-		return api.Invalidf("a recovery key is required").WithHint(backup.KeyHint)
+		return api.Invalidf("a recovery key is required").WithHint(clusterbackup.KeyHint)
 	}
 	d, err := a.Describe(c)
 	if err != nil {

@@ -10,10 +10,10 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/cli/internal/adapter"
-	volumebackup "piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/target"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 )
 
 // source holds the flags of `piccolo backup restore` that select a backup on a target.
@@ -31,7 +31,7 @@ func sourceFlags() (flags []ucli.Flag) {
 }
 
 // openSource opens the backup that the command's argument names: a file, or a target.
-func (a *Commands) openSource(c *ucli.Context, key backup.Key) (io.ReadCloser, error) {
+func (a *Commands) openSource(c *ucli.Context, key clusterbackup.Key) (io.ReadCloser, error) {
 	var s source
 	value := reflect.ValueOf(&s).Elem()
 	_, fields := adapter.InputsOf(value)

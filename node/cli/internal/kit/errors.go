@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cluster/datadir"
@@ -118,12 +118,12 @@ func causes() []cause {
 				"(`piccolo discover` lists the masters), or specify the address: piccolo join MASTER",
 		},
 		{
-			target: backup.ErrNotBundle,
+			target: clusterbackup.ErrNotBundle,
 			kind:   api.KindInvalid,
 			hint:   "use a file created by `piccolo backup save`, or held/backup.piccolo from a sub's data directory",
 		},
 		{
-			target: backup.ErrDamaged,
+			target: clusterbackup.ErrDamaged,
 			kind:   api.KindInvalid,
 			hint: "copy the file again, or use another backup; " +
 				"run `piccolo backup ls` on each sub to see which one it holds",

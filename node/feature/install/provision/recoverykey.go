@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/host/disk"
 )
 
@@ -21,7 +21,7 @@ func (r *run) moveRecoveryKey(ctx context.Context, b *target) (string, error) {
 	if err != nil || text == "" {
 		return "", err
 	}
-	key, err := backup.ParseKey([]byte(text))
+	key, err := clusterbackup.ParseKey([]byte(text))
 	if err != nil || key.ClusterID != r.identity.ClusterID {
 		return "", err
 	}

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
@@ -202,7 +202,7 @@ func found(dir *datadir.Dir, o InitOptions, m datadir.Membership) (InitResult, e
 	if err != nil {
 		return InitResult{}, err
 	}
-	m.Fingerprint, m.ClusterID = ca.Fingerprint(), backup.ClusterIDOf(ca.Fingerprint())
+	m.Fingerprint, m.ClusterID = ca.Fingerprint(), clusterbackup.ClusterIDOf(ca.Fingerprint())
 	if m.ID, err = ownCertificate(dir, ca, m, o.CertificateLifetime); err != nil {
 		return InitResult{}, err
 	}
@@ -249,7 +249,7 @@ func createKeys(dir *datadir.Dir, cluster string, clock *pki.Clock, origin strin
 	now, keyring := clock.Now(), gossip.Keyring{Primary: gossip.NewKey()}
 	admin, user, adminErr := auth.NewAPIToken(auth.APIOptions{Fingerprint: ca.Fingerprint(), Now: now, Description: origin})
 	join, record, joinErr := auth.NewJoinToken(auth.JoinOptions{Fingerprint: ca.Fingerprint(), Now: now, Description: origin})
-	recovery, err := backup.NewKey(cluster, ca.Fingerprint(), now)
+	recovery, err := clusterbackup.NewKey(cluster, ca.Fingerprint(), now)
 	if err := cmp.Or(err, adminErr, joinErr); err != nil {
 		return nil, join, seed, err
 	}

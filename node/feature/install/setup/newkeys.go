@@ -18,8 +18,8 @@ import (
 	"piccolo.io/piccolo/node/cluster/failover"
 	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/feature/users"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk/server"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"
@@ -149,7 +149,7 @@ func (r *replacement) prepare(ctx context.Context, dir, next *datadir.Dir, m *da
 		if rekeyed, err = master.Rekey(ctx, st, m.ID, seed, clock.Now()); err != nil {
 			return err
 		}
-		return cmp.Or(users.RevokeAll(ctx, st), backup.RetireCA(ctx, st, old.CA()))
+		return cmp.Or(users.RevokeAll(ctx, st), volumebackup.RetireCA(ctx, st, old.CA()))
 	})
 	if err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/cluster/failover"
 	"piccolo.io/piccolo/node/host/machine"
@@ -28,7 +28,7 @@ type RestoreOptions struct {
 	// Backup is read once, sequentially.
 	Backup io.Reader
 	// Key decrypts the backup.
-	Key backup.Key
+	Key clusterbackup.Key
 	// Progress, if not nil, is called with a description of each step.
 	Progress func(step string)
 }
@@ -65,7 +65,7 @@ type Known struct {
 
 // Restore restores a cluster from a backup, with the same identity and CA, and makes this machine its only master. The
 // machine must not be a node already. Restore starts nothing. If it fails or is interrupted, the machine does not
-// become a node. Errors include ErrMember, ErrLocked and those of backup.Open.
+// become a node. Errors include ErrMember, ErrLocked and those of clusterbackup.Open.
 func Restore(ctx context.Context, o RestoreOptions) (RestoreResult, error) {
 	if o.Progress == nil {
 		o.Progress = func(string) {}
@@ -99,7 +99,7 @@ type restoration struct {
 	m     datadir.Membership
 	clock *pki.Clock
 	ca    *pki.CA
-	info  backup.Info
+	info  clusterbackup.Info
 }
 
 func (r *restoration) run(ctx context.Context) (RestoreResult, error) {
@@ -108,7 +108,7 @@ func (r *restoration) run(ctx context.Context) (RestoreResult, error) {
 		return RestoreResult{}, err
 	}
 	r.opts.Progress("opening the backup")
-	if r.info, err = backup.Open(r.opts.Backup, r.opts.Key, r.unpack(ctx)); err != nil {
+	if r.info, err = clusterbackup.Open(r.opts.Backup, r.opts.Key, r.unpack(ctx)); err != nil {
 		return RestoreResult{}, err
 	}
 	r.clock.Raise(r.info.Time)
@@ -134,15 +134,15 @@ func (r *restoration) run(ctx context.Context) (RestoreResult, error) {
 
 // unpack returns a function that writes the parts of the backup to the data directory. They have no effect until
 // node.json is written.
-func (r *restoration) unpack(ctx context.Context) func(backup.Manifest, string, io.Reader) error {
-	return func(m backup.Manifest, name string, part io.Reader) error {
+func (r *restoration) unpack(ctx context.Context) func(clusterbackup.Manifest, string, io.Reader) error {
+	return func(m clusterbackup.Manifest, name string, part io.Reader) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if name == backup.SnapshotName {
+		if name == clusterbackup.SnapshotName {
 			return writeSnapshot(ctx, r.dir.Join(datadir.RestoreFile), part)
 		}
-		file, known := map[string]string{backup.CACertName: pki.CACrtFile, backup.CAKeyName: pki.CAKeyFile, backup.StoreKeyName: datadir.StoreKeyFile, backup.GossipName: datadir.GossipFile}[name]
+		file, known := map[string]string{clusterbackup.CACertName: pki.CACrtFile, clusterbackup.CAKeyName: pki.CAKeyFile, clusterbackup.StoreKeyName: datadir.StoreKeyFile, clusterbackup.GossipName: datadir.GossipFile}[name]
 		if !known {
 			return fmt.Errorf("the backup contains a part %q that this version does not support", name)
 		}

@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/store"
@@ -17,7 +17,7 @@ import (
 
 // Verified is the result of verifying a backup.
 type Verified struct {
-	backup.Info
+	clusterbackup.Info
 	// Opened is set if the backup was decrypted and its content is valid. Otherwise only the outer checksum was
 	// verified.
 	Opened bool
@@ -27,11 +27,11 @@ type Verified struct {
 
 // VerifyBackup reads and verifies a whole backup. With a key it decrypts everything, including the store's records, and
 // temporarily writes the snapshot to $TMPDIR or /var/tmp. With a nil key it runs only the checks that need no
-// decryption. It returns the same errors as backup.Open.
-func VerifyBackup(ctx context.Context, r io.Reader, key *backup.Key) (v Verified, err error) {
+// decryption. It returns the same errors as clusterbackup.Open.
+func VerifyBackup(ctx context.Context, r io.Reader, key *clusterbackup.Key) (v Verified, err error) {
 	r = &endingReader{ctx, r}
 	if key == nil {
-		v.Info, err = backup.Check(r)
+		v.Info, err = clusterbackup.Check(r)
 		return v, err
 	}
 	dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "piccolo-verify-") // mode 0700; /tmp may be in RAM
@@ -39,16 +39,16 @@ func VerifyBackup(ctx context.Context, r io.Reader, key *backup.Key) (v Verified
 		return v, fmt.Errorf("verify backup: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	var parts backup.Parts
-	v.Info, err = backup.Open(r, *key, func(_ backup.Manifest, name string, part io.Reader) (err error) {
+	var parts clusterbackup.Parts
+	v.Info, err = clusterbackup.Open(r, *key, func(_ clusterbackup.Manifest, name string, part io.Reader) (err error) {
 		switch name {
-		case backup.SnapshotName:
+		case clusterbackup.SnapshotName:
 			return writeSnapshot(ctx, filepath.Join(dir, name), part)
-		case backup.CACertName:
+		case clusterbackup.CACertName:
 			parts.CACert, err = io.ReadAll(part)
-		case backup.CAKeyName:
+		case clusterbackup.CAKeyName:
 			parts.CAKey, err = io.ReadAll(part)
-		case backup.StoreKeyName:
+		case clusterbackup.StoreKeyName:
 			parts.StoreKey, err = io.ReadAll(part)
 		}
 		return err
@@ -71,7 +71,7 @@ func VerifyBackup(ctx context.Context, r io.Reader, key *backup.Key) (v Verified
 func loadBackupCA(dir string, clock *pki.Clock, fingerprint string) (*pki.CA, error) {
 	ca, err := pki.LoadCA(dir, clock)
 	if err == nil && ca.Fingerprint() != fingerprint {
-		return nil, fmt.Errorf("%w: its certificate authority does not match its cluster", backup.ErrDamaged)
+		return nil, fmt.Errorf("%w: its certificate authority does not match its cluster", clusterbackup.ErrDamaged)
 	}
 	return ca, err
 }
@@ -89,14 +89,14 @@ func (v *Verified) inside(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	info, err := store.VerifySnapshot(ctx, filepath.Join(dir, backup.SnapshotName), sealer)
+	info, err := store.VerifySnapshot(ctx, filepath.Join(dir, clusterbackup.SnapshotName), sealer)
 	switch {
 	case err != nil:
 		return err
 	case info.Foreign > 0:
-		return fmt.Errorf("%w: its store key cannot decrypt %d of its %d records", backup.ErrDamaged, info.Foreign, info.Records)
+		return fmt.Errorf("%w: its store key cannot decrypt %d of its %d records", clusterbackup.ErrDamaged, info.Foreign, info.Records)
 	case info.Revision != v.Revision:
-		return fmt.Errorf("%w: its store is at revision %d, not %d", backup.ErrDamaged, info.Revision, v.Revision)
+		return fmt.Errorf("%w: its store is at revision %d, not %d", clusterbackup.ErrDamaged, info.Revision, v.Revision)
 	}
 	v.Opened, v.Records = true, info.Records
 	return nil

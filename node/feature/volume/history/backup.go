@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api/op"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/workload"
 )
 
-// diskBackups implements backup.Disks.
+// diskBackups implements volumebackup.Disks.
 type diskBackups struct{ *Service }
 
 func (s diskBackups) Dir(d workload.Data) string {
@@ -25,7 +25,7 @@ func (s diskBackups) Dir(d workload.Data) string {
 	return ""
 }
 
-func (diskBackups) Uploaded(l backup.Listing) (at time.Time) {
+func (diskBackups) Uploaded(l volumebackup.Listing) (at time.Time) {
 	if list := parse(l.Complete); len(list) > 0 {
 		at = time.Unix(list[len(list)-1].uploaded, 0).UTC()
 	}
@@ -33,7 +33,7 @@ func (diskBackups) Uploaded(l backup.Listing) (at time.Time) {
 }
 
 func (diskBackups) Expired(
-	ctx context.Context, st *backup.Store, r *backup.Series, l backup.Listing, now time.Time, deleted bool,
+	ctx context.Context, st *volumebackup.Store, r *volumebackup.Series, l volumebackup.Listing, now time.Time, deleted bool,
 ) (_ []string, err error) {
 	list, _ := distinct(parse(l.Complete))
 	_, old := expire(list, now, r.KeepOf, recordedLosses(l)...)
@@ -43,12 +43,12 @@ func (diskBackups) Expired(
 	return newestFirst(old), err
 }
 
-func (s diskBackups) Uploader() func(context.Context, backup.Job) error {
+func (s diskBackups) Uploader() func(context.Context, volumebackup.Job) error {
 	u := &uploader{readers: &s.readers, logger: s.h.Logger}
-	return func(ctx context.Context, j backup.Job) error {
+	return func(ctx context.Context, j volumebackup.Job) error {
 		r, ok := s.disks.Of(j.Data.Key)
 		if !ok {
-			return backup.ErrNotReady
+			return volumebackup.ErrNotReady
 		}
 		p, err := s.logOf(ctx, r, j.Force)
 		if err != nil {
@@ -67,21 +67,21 @@ func (s diskBackups) Uploader() func(context.Context, backup.Job) error {
 	}
 }
 
-func (s *Service) upload(ctx context.Context, u *uploader, j backup.Job, r disk.Record, p part) error {
+func (s *Service) upload(ctx context.Context, u *uploader, j volumebackup.Job, r disk.Record, p part) error {
 	to := j.Data.Protection.Backup.To
 	a := &attempt{uploader: u, Job: j, record: r, history: p.History, losses: s.lossesOf(r), now: s.h.Now()}
 	a.read = func(q mirror.Query, w io.Writer) error {
 		_, err := s.ask(ctx, p.node, r.ID, q, op.Counting(ctx, "backing up "+r.App+" to "+to, 0, w))
 		return err
 	}
-	return a.run(ctx, func() (*backup.Store, error) { return s.backups.Open(ctx, to) })
+	return a.run(ctx, func() (*volumebackup.Store, error) { return s.backups.Open(ctx, to) })
 }
 
 // logOf returns the history of a node that receives the disk's writes. With sync, it has all of them.
 func (s *Service) logOf(ctx context.Context, r disk.Record, sync bool) (part, error) {
 	unsettled := func(v disk.Volume) bool { return v.Stage == disk.Filling }
 	if r.Phase == state.Creating || slices.ContainsFunc(r.Volumes, unsettled) {
-		return part{}, backup.ErrNotReady
+		return part{}, volumebackup.ErrNotReady
 	}
 	if sync {
 		parts, err := s.capture(ctx, r, "")
@@ -92,7 +92,7 @@ func (s *Service) logOf(ctx context.Context, r disk.Record, sync bool) (part, er
 	}
 	nodes, err := s.sources(r)
 	if err != nil && slices.ContainsFunc(s.disks.Info(r).Copies, disk.DiskCopy.CatchingUp) {
-		return part{}, backup.ErrNotReady // after a restore or a move
+		return part{}, volumebackup.ErrNotReady // after a restore or a move
 	}
 	if err != nil {
 		return part{}, err

@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"strings"
 
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 )
 
 // lossPrefix, followed by a time in Unix seconds, names an empty object beside a disk's backups. It records that the
@@ -28,7 +28,7 @@ func (s *Service) lossesOf(r disk.Record) (times []int64) {
 }
 
 // recordedLosses returns the times of the losses that a target knows.
-func recordedLosses(l backup.Listing) (times []int64) {
+func recordedLosses(l volumebackup.Listing) (times []int64) {
 	for _, f := range l.Complete {
 		if text, ok := strings.CutPrefix(path.Base(f.Name), lossPrefix); ok {
 			if at, err := strconv.ParseInt(text, 10, 64); err == nil {
@@ -40,7 +40,7 @@ func recordedLosses(l backup.Listing) (times []int64) {
 }
 
 // recordLosses stores the reported losses that the target lacks, and returns all of them.
-func (a *attempt) recordLosses(ctx context.Context, l backup.Listing) []int64 {
+func (a *attempt) recordLosses(ctx context.Context, l volumebackup.Listing) []int64 {
 	times := recordedLosses(l)
 	for _, at := range a.losses {
 		if slices.Contains(times, at) {

@@ -12,12 +12,12 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
@@ -107,7 +107,7 @@ func (i *Image) step(ctx context.Context, do string, send func(io.Writer) error)
 	if err == nil && send != nil {
 		err = json.Unmarshal(answer, &i.path)
 	}
-	return backup.Explain(err, "node %s", i.s.nameOf(i.node))
+	return volumebackup.Explain(err, "node %s", i.s.nameOf(i.node))
 }
 
 // Close deletes the image, unless it has been activated.
@@ -175,7 +175,7 @@ func (s *Service) Keep(ctx context.Context, r disk.Record, name string) error {
 		_ = s.askAll(ctx, []string{r.Writer}, r.ID, mirror.Query{Do: mirror.DoMark}, markTimeout)
 		_, err = s.ask(ctx, r.Writer, r.ID, mirror.Query{Do: mirror.DoKeep, Name: name}, nil)
 	}
-	return backup.Explain(err, "cannot keep its current state")
+	return volumebackup.Explain(err, "cannot keep its current state")
 }
 
 // Missing reports whether a disk's writer is lost, or has no working image.

@@ -16,11 +16,11 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/topology/lean"
@@ -40,7 +40,7 @@ type Service struct {
 	h       *feature.Host
 	places  *place.Service
 	disks   *disk.Service
-	backups *backup.Service
+	backups *volumebackup.Service
 	updates *records.Set[updates]
 
 	// readers counts the restores that are reading from a target.
@@ -52,7 +52,7 @@ type Service struct {
 }
 
 // New adds the history to a node's control plane.
-func New(h *feature.Host, places *place.Service, disks *disk.Service, backups *backup.Service) *Service {
+func New(h *feature.Host, places *place.Service, disks *disk.Service, backups *volumebackup.Service) *Service {
 	s := &Service{h: h, places: places, disks: disks, backups: backups, trials: map[string]trial{}}
 	s.updates = feature.Open[updates](h, records.Kind{
 		Prefix: "diskupdates", Tag: "disk-updates", Noun: "protected volume", List: "piccolo volume ls", Format: 2,
@@ -66,7 +66,7 @@ func New(h *feature.Host, places *place.Service, disks *disk.Service, backups *b
 
 // ask sends a query about a disk to a node. Data that follows the reply is copied to w.
 func (s *Service) ask(ctx context.Context, node, id string, q mirror.Query, w io.Writer) (r mirror.Reply, err error) {
-	defer func() { err = backup.Explain(err, "node %s", s.nameOf(node)) }()
+	defer func() { err = volumebackup.Explain(err, "node %s", s.nameOf(node)) }()
 	stream, err := s.h.Open(ctx, node, streamName, request{Query: q, Disk: id})
 	if err != nil {
 		return r, err
@@ -307,7 +307,7 @@ func (s *Service) RemoveSnapshot(ctx context.Context, r disk.Record, name string
 			failures = append(failures, p.err)
 		}
 	}
-	return backup.Join(failures)
+	return volumebackup.Join(failures)
 }
 
 // lacks returns the error for something that the history does not have.

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -21,7 +21,7 @@ type layout struct {
 
 // layouts divides a disk's objects where its volumes change. A directory is never reused, so it finds those places by
 // bisection. An object whose manifest cannot be read has the layout of its predecessor.
-func layouts(ctx context.Context, st *backup.Store, list []object) (out []layout, err error) {
+func layouts(ctx context.Context, st *volumebackup.Store, list []object) (out []layout, err error) {
 	known := map[int]string{}
 	var dirs func(i int) string
 	dirs = func(i int) string {
@@ -53,7 +53,7 @@ func layouts(ctx context.Context, st *backup.Store, list []object) (out []layout
 }
 
 // spare returns old without the objects that the last backup of a volume needs, if that volume has left the disk.
-func spare(ctx context.Context, st *backup.Store, list, old []object) ([]object, error) {
+func spare(ctx context.Context, st *volumebackup.Store, list, old []object) ([]object, error) {
 	if len(old) == 0 {
 		return nil, nil
 	}
@@ -75,7 +75,7 @@ func spare(ctx context.Context, st *backup.Store, list, old []object) ([]object,
 	return slices.DeleteFunc(old, func(o object) bool { return needed[o] }), nil
 }
 
-func (s diskBackups) Spans(ctx context.Context, st *backup.Store, d workload.Data) ([]backup.Span, error) {
+func (s diskBackups) Spans(ctx context.Context, st *volumebackup.Store, d workload.Data) ([]volumebackup.Span, error) {
 	r, _ := s.disks.Of(d.Key) // zero for a plain volume
 	v, _ := r.Volume(d.Key)
 	v.Name = d.Name
@@ -89,7 +89,7 @@ func (s diskBackups) Created(d workload.Data) int64 {
 }
 
 // spansOf returns the backups of an app's disks that have a volume with the name of v, which is now on the disk own.
-func spansOf(ctx context.Context, st *backup.Store, app, own string, v disk.Volume) (spans []backup.Span, _ error) {
+func spansOf(ctx context.Context, st *volumebackup.Store, app, own string, v disk.Volume) (spans []volumebackup.Span, _ error) {
 	l, err := st.List(ctx, appDir(app))
 	if err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func spansOf(ctx context.Context, st *backup.Store, app, own string, v disk.Volu
 			o := list[first]
 			last := list[all[i].end-1]
 			continuesPrevious := first > 0 && (o.follows(list[first-1]) || o.number == list[first-1].number+1)
-			sp := backup.Span{
+			sp := volumebackup.Span{
 				Dir:      path.Join(appDir(app), id),
 				Disk:     id,
 				Archives: archivesOf(list[first:all[i].end]),
@@ -139,9 +139,9 @@ func spansOf(ctx context.Context, st *backup.Store, app, own string, v disk.Volu
 }
 
 // archivesOf lists each base, and the last object that follows it with the size of all its frames.
-func archivesOf(objects []object) (list []backup.Archive) {
+func archivesOf(objects []object) (list []volumebackup.Archive) {
 	for i, o := range objects {
-		a := backup.Archive{Name: o.name(), Number: o.number, Time: o.time(), Bytes: o.bytes}
+		a := volumebackup.Archive{Name: o.name(), Number: o.number, Time: o.time(), Bytes: o.bytes}
 		if i > 0 && !o.base && !objects[i-1].base {
 			a.Bytes += list[len(list)-1].Bytes
 			list = list[:len(list)-1]

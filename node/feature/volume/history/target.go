@@ -8,19 +8,19 @@ import (
 	"strconv"
 
 	"piccolo.io/piccolo/node/api"
-	bundle "piccolo.io/piccolo/node/api/backup"
-	"piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 )
 
 // InBackup returns the state that b selects on a disk. It can be read until ctx ends, which it must.
-func (s *Service) InBackup(ctx context.Context, b *backup.Source) (Source, error) {
+func (s *Service) InBackup(ctx context.Context, b *volumebackup.Source) (Source, error) {
 	s.readers.Add(1)
 	context.AfterFunc(ctx, func() { s.readers.Add(-1) })
 	return find(ctx, b)
 }
 
-func find(ctx context.Context, w *backup.Source) (Source, error) {
+func find(ctx context.Context, w *volumebackup.Source) (Source, error) {
 	l, err := w.Store.List(ctx, w.Dir)
 	if err != nil {
 		return Source{}, err
@@ -41,7 +41,7 @@ func find(ctx context.Context, w *backup.Source) (Source, error) {
 		return Source{}, gone
 	}
 	if b.objects = lineage(all[:i+1]); b.objects == nil {
-		return Source{}, api.Conflictf("%w: a file that %s needs is missing", backup.ErrDamaged, all[i].name()).
+		return Source{}, api.Conflictf("%w: a file that %s needs is missing", volumebackup.ErrDamaged, all[i].name()).
 			WithHint("choose an earlier time with --at")
 	}
 	if i+1 < len(all) && all[i+1].follows(all[i]) {
@@ -55,7 +55,7 @@ func find(ctx context.Context, w *backup.Source) (Source, error) {
 }
 
 // describe returns the state at the end of an object, without its content.
-func describe(ctx context.Context, st *backup.Store, o object) (Source, backup.Manifest, error) {
+func describe(ctx context.Context, st *volumebackup.Store, o object) (Source, volumebackup.Manifest, error) {
 	src := Source{Time: timeOf(o.written), Disk: o.disk()}
 	m, err := st.Manifest(ctx, o.name())
 	if err == nil {
@@ -67,8 +67,8 @@ func describe(ctx context.Context, st *backup.Store, o object) (Source, backup.M
 
 // backedUp is a lineage of objects, of which the last may reach beyond the time until.
 type backedUp struct {
-	store   *backup.Store
-	key     bundle.Key
+	store   *volumebackup.Store
+	key     clusterbackup.Key
 	objects []object
 	until   int64
 }

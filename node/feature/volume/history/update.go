@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -244,7 +244,7 @@ func (s *Service) RollBack(ctx context.Context, to workload.App, deploy func() e
 		}
 		image, err := s.prepareRollBack(ctx, r, to, row.Value)
 		if err != nil {
-			return nil, backup.Explain(err, "cannot roll back volume %s/%s", r.App, r.Volumes[0].Name)
+			return nil, volumebackup.Explain(err, "cannot roll back volume %s/%s", r.App, r.Volumes[0].Name)
 		}
 		defer image.Close()
 		images = append(images, image)
@@ -270,7 +270,7 @@ func (s *Service) RollBack(ctx context.Context, to workload.App, deploy func() e
 			err = records.Commit(ctx, s.updates.Put(r.ID, row.Revision, row.Value))
 		}
 		if err != nil {
-			return nil, backup.Explain(err, "the app was rolled back, but volume %s/%s may not be",
+			return nil, volumebackup.Explain(err, "the app was rolled back, but volume %s/%s may not be",
 				r.App, r.Volumes[0].Name)
 		}
 		notes = append(notes, fmt.Sprintf("volume %s/%s has its state of %s; the later data is kept as snapshot %s",

@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api/op"
-	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 )
 
 const (
@@ -37,7 +37,7 @@ type uploader struct {
 	logger  *slog.Logger
 
 	// series is nil if the target must be listed again.
-	series *backup.Series
+	series *volumebackup.Series
 	listed time.Time
 	// last is the newest object on the target. Its chain is empty if no frames can follow it.
 	last object
@@ -51,19 +51,19 @@ type uploader struct {
 // attempt brings the target up to date with the history on one node.
 type attempt struct {
 	*uploader
-	backup.Job
+	volumebackup.Job
 	record  disk.Record
 	history chain.History
 	losses  []int64
 	read    func(mirror.Query, io.Writer) error
 	now     time.Time
-	store   *backup.Store
+	store   *volumebackup.Store
 }
 
-func (a *attempt) run(ctx context.Context, open func() (*backup.Store, error)) (err error) {
+func (a *attempt) run(ctx context.Context, open func() (*volumebackup.Store, error)) (err error) {
 	c, ok := a.history.Growing()
 	if !ok {
-		return backup.ErrNotReady
+		return volumebackup.ErrNotReady
 	}
 	unchanged := func() bool { return a.last.chain == c.ID && a.last.to == c.End.Position }
 	relist := a.Force || a.series == nil || a.series.Keep != a.Keep || a.now.Sub(a.listed).Abs() >= listEvery
@@ -96,7 +96,7 @@ func (a *attempt) run(ctx context.Context, open func() (*backup.Store, error)) (
 	}
 	a.mergeAll(ctx, list)
 	finishErr := a.series.Finish(ctx, a.store)
-	return cmp.Or(finishErr, backup.Explain(sweepErr, "the backup is stored, but older ones cannot be removed"))
+	return cmp.Or(finishErr, volumebackup.Explain(sweepErr, "the backup is stored, but older ones cannot be removed"))
 }
 
 // inspect learns from the target where to continue and what to delete. It returns the objects that stay.
@@ -117,12 +117,12 @@ func (a *attempt) inspect(ctx context.Context) ([]object, error) {
 	a.last = list[len(list)-1]
 	needed := lineage(list)
 	base, err := a.verify(ctx, needed)
-	if errors.Is(err, backup.ErrDamaged) {
+	if errors.Is(err, volumebackup.ErrDamaged) {
 		return nil, nil // the older backups stay until a new base has replaced the damaged one
 	} else if err != nil {
 		return nil, err
 	}
-	if base.Meta[backup.MetaChecked] != "" {
+	if base.Meta[volumebackup.MetaChecked] != "" {
 		a.based = time.Unix(needed[0].uploaded, 0)
 		a.recipient = base.Recipient
 	}
@@ -139,9 +139,9 @@ func (a *attempt) inspect(ctx context.Context) ([]object, error) {
 
 // verify returns the manifest of a lineage's base. With Force, it reads all the objects back. What cannot be read
 // counts as damaged, so that a bad block on the target is cured by a new base.
-func (a *attempt) verify(ctx context.Context, needed []object) (backup.Manifest, error) {
+func (a *attempt) verify(ctx context.Context, needed []object) (volumebackup.Manifest, error) {
 	if needed == nil {
-		return backup.Manifest{}, backup.ErrDamaged
+		return volumebackup.Manifest{}, volumebackup.ErrDamaged
 	}
 	m, err := a.store.Manifest(ctx, needed[0].name())
 	for i := 0; a.Force && err == nil && i < len(needed); i++ {
@@ -149,7 +149,7 @@ func (a *attempt) verify(ctx context.Context, needed []object) (backup.Manifest,
 		err = a.store.Verify(ctx, needed[i].name())
 	}
 	if err != nil || m.Bytes != needed[0].bytes {
-		return m, cmp.Or(ctx.Err(), backup.ErrDamaged)
+		return m, cmp.Or(ctx.Err(), volumebackup.ErrDamaged)
 	}
 	return m, nil
 }
@@ -252,9 +252,9 @@ func (a *attempt) put(ctx context.Context, c chain.Chain, o object, dirs string)
 		}
 		return err
 	}
-	meta := map[string]string{metaSize: strconv.FormatInt(size, 10), metaDirs: dirs, backup.MetaChecked: "true"}
+	meta := map[string]string{metaSize: strconv.FormatInt(size, 10), metaDirs: dirs, volumebackup.MetaChecked: "true"}
 	write := func(w io.Writer) error { return a.read(q, w) }
-	return a.store.PutVerified(ctx, o.name(), meta, backup.Checked(write, check))
+	return a.store.PutVerified(ctx, o.name(), meta, volumebackup.Checked(write, check))
 }
 
 type discard struct{}

@@ -25,12 +25,12 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	bundle "piccolo.io/piccolo/node/api/backup"
-	"piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	"piccolo.io/piccolo/node/feature/volume/target"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -78,7 +78,7 @@ type world struct {
 	*testing.T
 	attempt
 	files    map[string][]byte
-	key      bundle.Key
+	key      clusterbackup.Key
 	identity *pki.Identity
 	encoder  *zstd.Encoder
 	log      []byte
@@ -98,15 +98,15 @@ func newWorld(t *testing.T) *world {
 	w.must(err)
 	certificates, err := ca.SignNode(csr, pki.NodeProfile{ID: w.identity.ID(), Role: topology.RoleMaster})
 	w.must(errors.Join(err, w.identity.SaveCertificate(certificates, ca.PEM())))
-	w.key, err = bundle.NewKey("home", ca.Fingerprint(), time.Now())
+	w.key, err = clusterbackup.NewKey("home", ca.Fingerprint(), time.Now())
 	w.must(err)
 	w.encoder, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
 	w.must(err)
 
-	w.now, w.Keep, w.Continuous = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC), backup.DefaultKeep, true
-	w.store = backup.NewStore(memory{files: w.files}, "c", w.key.Recipient(), w.identity)
+	w.now, w.Keep, w.Continuous = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC), volumebackup.DefaultKeep, true
+	w.store = volumebackup.NewStore(memory{files: w.files}, "c", w.key.Recipient(), w.identity)
 	w.record.App, w.record.ID, w.record.Size, w.record.Volumes = "shop", "d", sizeUnit, []disk.Volume{{Name: "db", Dir: "db"}}
-	w.List = func(ctx context.Context, st *backup.Store) (*backup.Series, backup.Listing, error) {
+	w.List = func(ctx context.Context, st *volumebackup.Store) (*volumebackup.Series, volumebackup.Listing, error) {
 		return st.Series(ctx, "disks/shop/"+w.record.ID, w.Keep)
 	}
 	w.read = func(q mirror.Query, to io.Writer) error {
@@ -163,7 +163,7 @@ func (w *world) write(after time.Duration) {
 }
 
 func (w *world) upload() error {
-	return w.run(w.Context(), func() (*backup.Store, error) { return w.store, nil })
+	return w.run(w.Context(), func() (*volumebackup.Store, error) { return w.store, nil })
 }
 
 // work writes and uploads n times.
@@ -189,14 +189,14 @@ func (c *counter) WriteAt(p []byte, _ int64) (int, error) {
 
 func (w *world) replay(src Source) (int, error) {
 	c := &counter{-1}
-	err := backup.Pipe(func(to io.Writer) error { return src.read(w.Context(), to) },
+	err := volumebackup.Pipe(func(to io.Writer) error { return src.read(w.Context(), to) },
 		func(r io.Reader) error { _, err := chain.Replay(r, c, src.size); return err })
 	return c.writes, err
 }
 
-func (w *world) find(st *backup.Store, at time.Time, last int) (Source, error) {
-	return find(w.Context(), &backup.Source{
-		Archive: backup.Archive{Number: last}, Wanted: backup.Wanted{Key: w.key, At: at}, Dir: "disks/shop/" + w.record.ID,
+func (w *world) find(st *volumebackup.Store, at time.Time, last int) (Source, error) {
+	return find(w.Context(), &volumebackup.Source{
+		Archive: volumebackup.Archive{Number: last}, Wanted: volumebackup.Wanted{Key: w.key, At: at}, Dir: "disks/shop/" + w.record.ID,
 		Volume: workload.Data{App: "shop", Name: "db"}, Store: st,
 	})
 }
@@ -311,7 +311,7 @@ func TestOverfilledTargetRecovers(t *testing.T) {
 	directory, err := target.Open(t.Context(), target.Config{URL: dir})
 	w.must(err)
 	defer directory.Close()
-	src, err := w.find(backup.NewStore(directory, "c", "", w.identity), time.Time{}, math.MaxInt)
+	src, err := w.find(volumebackup.NewStore(directory, "c", "", w.identity), time.Time{}, math.MaxInt)
 	if err != nil || !src.Time.Equal(w.now) {
 		t.Fatalf("in a directory of %d files, found the state of %s: %v", len(w.files), src.Time, err)
 	}
@@ -383,7 +383,7 @@ func TestShorterKeepSparesEarlierObjects(t *testing.T) {
 }
 
 // spans checks the spans of the volume db, as DISK, with + if it is present and ? if it is young.
-func (w *world) spans(want string) []backup.Span {
+func (w *world) spans(want string) []volumebackup.Span {
 	w.Helper()
 	spans, err := spansOf(w.Context(), w.store, "shop", w.record.ID, w.record.Volumes[0])
 	var got []string

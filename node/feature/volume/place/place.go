@@ -51,7 +51,7 @@ type Location struct {
 
 // Service finds, locates and holds volumes. It works on every master.
 type Service struct {
-	// RestoreHint explains how to restore data from its backup, or returns "" if it has none. Package backup sets it.
+	// RestoreHint explains how to restore data from its backup, or returns "" if it has none. Package volumebackup sets it.
 	RestoreHint func(workload.Data) string
 
 	h         *feature.Host

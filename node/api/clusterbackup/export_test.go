@@ -1,0 +1,10 @@
+package clusterbackup
+
+import "crypto/sha256"
+
+// Resum gives a bundle a checksum that is right again.
+func Resum(b []byte) []byte {
+	body := b[:len(b)-sha256.Size]
+	sum := sha256.Sum256(body)
+	return append(body[:len(body):len(body)], sum[:]...)
+}

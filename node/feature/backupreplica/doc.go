@@ -1,3 +1,0 @@
-// Package backupreplica stores the latest cluster backup on a sub, so that the cluster can be restored if all masters
-// are lost.
-package backupreplica

@@ -1,0 +1,202 @@
+package volumebackup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/clusterbackup"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/target"
+)
+
+// Commands returns the subcommands of `piccolo backup` for targets and volumes.
+func Commands() []op.Command {
+	return []op.Command{{
+		Path: "backup target", Usage: "manage the places that backups are sent to",
+		Examples: []string{"piccolo backup target ls"},
+	}, {
+		Path: "backup target add", Args: "NAME URL", Usage: "add an S3 bucket, an SFTP server or a directory as a backup target",
+		Help: "The bucket or directory must exist, and is tested first. Every target receives the cluster's backup. A volume is " +
+			"backed up once its Compose file says `x-piccolo: {backup: NAME}`. For SFTP, the credentials file contains a private " +
+			"key or a password. For S3, it has the lines aws_access_key_id=… and aws_secret_access_key=…, or is the CSV or " +
+			"JSON file from AWS. AWS_PROFILE selects one of several profiles.",
+		Examples: []string{
+			"piccolo backup target add nas sftp://backup@nas/srv/piccolo --credentials id_ed25519",
+			"piccolo backup target add cloud s3://backups/piccolo --endpoint https://s3.example.com --credentials s3.keys",
+			"piccolo backup target add usb /mnt/usb --node board-2",
+		},
+		Action: op.Custom(runAdd),
+	}, {
+		Path: "backup target ls", Usage: "list the backup targets",
+		Action: op.Table(ListTargets, "No backup targets found.", []string{"NAME", "URL", "ON", "HOST KEY"}, func(t Target) []any {
+			return []any{t.Name, t.URL, t.Node + t.Endpoint, t.HostKey}
+		}),
+	}, {
+		Path: "backup target rm", Args: "NAME", Usage: "remove a backup target, and keep the backups on it",
+		Examples: []string{"piccolo backup target rm nas"},
+		Action: op.Done(RemoveTarget, "removed", func(name string) string {
+			return "Backup target " + name + " removed. The backups on it were kept."
+		}),
+	}, {
+		Path: "backup now", Args: "[VOLUME]", Usage: "back up volumes and the cluster to their targets now",
+		Help:     "VOLUME is APP/VOLUME, an app, or `cluster`. The default is everything. Unchanged data is uploaded too.",
+		Examples: []string{"piccolo backup now", "piccolo backup now shop/pgdata"},
+		Action:   op.Table(Now, "", statusColumns(), statusRow),
+	}, {
+		Path: "backup status", Usage: "show the state of the scheduled backups",
+		Action: op.Custom(runStatus),
+	}, {
+		Path: "backup archives", Args: "VOLUME", Usage: "list the backups of a volume or of the cluster on a target",
+		Help:     "VOLUME is APP/VOLUME or `cluster`. The list includes the backups of deleted volumes of that name.",
+		Examples: []string{"piccolo backup archives shop/pgdata", "piccolo backup archives cluster --from nas"},
+		Action: op.Table(ListArchives, "No backups found.", []string{"TIME", "CREATED", "SIZE", "FILE", "NOTE"}, func(a Archive) []any {
+			var notes []string
+			if a.Deleted {
+				notes = append(notes, "deleted volume")
+			}
+			if a.OldKeys != "" {
+				notes = append(notes, "old keys, in "+a.OldKeys)
+			}
+			return []any{a.Time.Local().Format(time.DateTime), a.Time, op.Bytes(a.Bytes), a.Name, strings.Join(notes, "; ")}
+		}),
+	}, pruneCommand()}
+}
+
+func runStatus(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
+	list, err := ListStatus.Call(ctx, c, op.None{})
+	if err != nil {
+		return op.Output{}, err
+	}
+	out := op.Output{Value: list, Text: "No backups are scheduled. To begin, run `piccolo backup target add`.", Columns: statusColumns()}
+	for _, s := range list {
+		out.Rows = append(out.Rows, statusRow(s))
+	}
+	st, _ := api.GetStatus.Call(ctx, c, op.None{}) // the table is useful without it
+	if names := append(st.Unprotected, st.Unsaved...); len(names) > 0 {
+		out.Footer = []string{"", "In no backup: " + strings.Join(names, ", ")}
+		if len(list) == 0 {
+			out.Page = []string{out.Text}
+		}
+	}
+	return out, nil
+}
+
+func statusColumns() []string { return []string{"NAME", "TARGET", "BACKED UP", "SIZE", "STATE"} }
+
+func statusRow(s Status) []any {
+	state := "ok"
+	switch {
+	case s.Running:
+		state = "running"
+	case s.Error != "":
+		state = "failed: " + s.Error
+	case s.Late:
+		state = "overdue"
+	case s.Last.IsZero():
+		state = "waiting for the first backup"
+	case s.Changed:
+		state = "ok, but files changed during the backup: a database needs `stop` or `copies`"
+	}
+	var size any = ""
+	if s.Archive.Name != "" {
+		size = op.Bytes(s.Archive.Bytes)
+	}
+	return []any{s.Name, s.Target, s.Last, size, state}
+}
+
+// Access holds the flags that describe how to reach a target.
+type Access struct {
+	Credentials string `help:"{FILE} with the S3 keys, or the SFTP private key or password (- for standard input)"`
+	Endpoint    string `help:"{URL} of the S3 server (default: Amazon's)"`
+	Region      string `help:"{REGION} of the S3 bucket"`
+	HostKey     string `help:"{FINGERPRINT} that the SFTP server's key must have, as SHA256:…" flag:"host-key"`
+}
+
+// Config reads the credentials and returns the configuration of the target at url, without a host key.
+func (a Access) Config(url string, stdin io.Reader) (target.Config, error) {
+	c := target.Config{URL: url, Endpoint: a.Endpoint, Region: a.Region}
+	if remote := c.Kind() == target.S3 || c.Kind() == target.SFTP; remote && a.Credentials == "" {
+		return c, api.Invalidf("an %s:// target needs credentials", c.Kind()).WithHint("use --credentials FILE")
+	} else if !remote && a.Credentials != "" && c.Validate() == nil {
+		return c, api.Invalidf("a directory target takes no credentials")
+	} else if !remote {
+		return c, c.Validate()
+	}
+	if a.Credentials != "-" {
+		f, err := os.Open(a.Credentials)
+		if err != nil { // the argument may be the secret itself
+			return c, api.Invalidf("cannot open the credentials file: %w", errors.Unwrap(err))
+		}
+		defer func() { _ = f.Close() }() // read-only
+		stdin = f
+	}
+	b, err := io.ReadAll(io.LimitReader(stdin, maxConfig+1))
+	switch text := clusterbackup.DecodeText(b); {
+	case err != nil:
+		return c, api.Invalidf("cannot read the credentials: %w", err)
+	case len(b) > maxConfig:
+		return c, api.Invalidf("the credentials are too long: the limit is %d bytes", maxConfig)
+	case c.Kind() == target.S3:
+		if err := c.ReadKeys(text, os.Getenv("AWS_PROFILE")); err != nil {
+			return c, api.Invalidf("cannot use the credentials file: %w", err)
+		}
+	case strings.Contains(text, "-----BEGIN"):
+		c.PrivateKey = text
+	default:
+		if _, _, _, _, err := ssh.ParseAuthorizedKey([]byte(text)); err == nil {
+			return c, api.Invalidf("the credentials file is a public key").
+				WithHint("use the private key, which has the same name without .pub")
+		}
+		if c.Password = strings.TrimRight(text, "\r\n"); strings.Contains(c.Password, "\n") {
+			return c, api.Invalidf("the credentials file is neither a private key in OpenSSH format nor a password on one line").
+				WithHint("use the whole key file, which starts with -----BEGIN")
+		}
+	}
+	return c, c.Validate()
+}
+
+type addFlags struct {
+	Name string `arg:""`
+	URL  string `arg:""`
+	Access
+	Node    string `help:"{NODE} that has the directory"`
+	Replace bool   `help:"change an existing target"`
+}
+
+func runAdd(ctx context.Context, c op.Doer, f addFlags) (op.Output, error) {
+	config, err := f.Config(f.URL, op.TerminalOf(ctx).In)
+	if err != nil {
+		return op.Output{}, err
+	}
+	t, err := AddTarget.Call(ctx, c, TargetRequest{Name: f.Name, Config: config, Node: f.Node, HostKey: f.HostKey, Replace: f.Replace})
+	page := []string{fmt.Sprintf("Backup target %s added. To back up a volume, give it `x-piccolo: {backup: %[1]s}`.", t.Name)}
+	if t.HostKey != "" {
+		page = append(page, "Only this host key will be accepted from the server: "+t.HostKey)
+	}
+	if t.Warning != "" {
+		page = append(page, "Warning: "+t.Warning+".")
+	}
+	return op.Output{Value: t, Page: page}, err
+}
+
+// ParseTime parses the value of --at. A time without a zone is local, one without a date is today's, and a date alone
+// means the end of that day. The empty text is the zero time.
+func ParseTime(text string, now time.Time) (time.Time, error) {
+	if t, err := time.Parse(time.RFC3339, text); err == nil || text == "" {
+		return t, nil
+	}
+	for _, full := range []string{text, text + ":00", text + " 23:59:59", now.Format("2006-01-02 ") + text, now.Format("2006-01-02 ") + text + ":00"} {
+		if t, err := time.ParseInLocation(time.DateTime, strings.Replace(full, "T", " ", 1), now.Location()); err == nil {
+			return t, nil
+		}
+	}
+	return time.Time{}, api.Invalidf("invalid time %.40q: must be like 14:03:20, 2026-05-17, \"2026-05-17 14:03\" or 2026-05-17T14:03:20Z", text)
+}

@@ -1,0 +1,175 @@
+package volumebackup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"syscall"
+	"time"
+
+	"piccolo.io/piccolo/node/agent/hostpath"
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/target"
+)
+
+const (
+	streamName = "backup-directory"
+	// maxListing limits a node's response to List, in bytes.
+	maxListing = 192 << 20
+)
+
+// remote is a directory target on another node. Each call is one stream.
+type remote struct {
+	h         *feature.Host
+	node, dir string
+}
+
+// remoteCall is a method of target.Target and its argument.
+type remoteCall struct {
+	Dir    string `json:"dir"`
+	Method string `json:"method"`
+	Name   string `json:"name"`
+}
+
+func (r remote) open(ctx context.Context, method, name string) (feature.Stream, error) {
+	s, err := r.h.Open(ctx, r.node, streamName, remoteCall{r.dir, method, name})
+	if err != nil {
+		return nil, err
+	}
+	return watched{s}, nil
+}
+
+// watched is a stream that closes if a call blocks for api.LongStall, as it does when the node's disk hangs.
+type watched struct{ feature.Stream }
+
+func (w watched) Read(b []byte) (int, error)  { return w.limit(w.Stream.Read, b) }
+func (w watched) Write(b []byte) (int, error) { return w.limit(w.Stream.Write, b) }
+
+func (w watched) limit(call func([]byte) (int, error), b []byte) (int, error) {
+	timer := time.AfterFunc(api.LongStall, func() { _ = w.Close() })
+	n, err := call(b)
+	if !timer.Stop() {
+		err = fmt.Errorf("the directory did not respond for %s", api.LongStall)
+	}
+	return n, err
+}
+
+// call sends body, unless it is nil, and returns the response.
+func (r remote) call(ctx context.Context, method, name string, body io.Reader) ([]byte, error) {
+	s, err := r.open(ctx, method, name)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = s.Close() }() // Read has returned the outcome
+	if body != nil {
+		sink := &sink{w: s}
+		if _, err = io.Copy(sink, body); err == nil {
+			err = s.CloseWrite()
+		} else if sink.err == nil {
+			return nil, err // closing the stream discards the partial file
+		}
+	}
+	response, cause := io.ReadAll(io.LimitReader(s, maxListing))
+	if cause != nil { // explains a failed write too
+		return nil, cause
+	}
+	return response, err
+}
+
+// sink remembers whether a write has failed.
+type sink struct {
+	w   io.Writer
+	err error
+}
+
+func (s *sink) Write(b []byte) (n int, _ error) {
+	n, s.err = s.w.Write(b)
+	return n, s.err
+}
+
+func (r remote) Put(ctx context.Context, name string, body io.Reader) error {
+	_, err := r.call(ctx, "put", name, body)
+	return err
+}
+
+// Get reports a missing object only when it is read.
+func (r remote) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	return r.open(ctx, "get", name)
+}
+
+func (r remote) List(ctx context.Context, dir string) (list []target.Object, err error) {
+	response, err := r.call(ctx, "list", dir, nil)
+	if err == nil {
+		err = json.Unmarshal(response, &list)
+	}
+	return list, err
+}
+
+func (r remote) Delete(ctx context.Context, name string) error {
+	_, err := r.call(ctx, "delete", name, nil)
+	return err
+}
+
+func (r remote) Warning(ctx context.Context) string {
+	text, _ := r.call(ctx, "warning", "", nil) // a node of format 2 lacks this method
+	return fmt.Sprintf("%.1000s", text)
+}
+
+func (remote) Close() error { return nil }
+
+// ServeNode lets the leader use directories on this node as targets.
+func ServeNode(n *feature.Node) {
+	n.Handle(streamName, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) error {
+		var c remoteCall
+		if err := json.Unmarshal(request, &c); err != nil {
+			return err
+		}
+		_, err := hostpath.Work(ctx, n.Paths, c.Dir, func(ctx context.Context) (struct{}, error) {
+			return struct{}{}, c.serve(ctx, s)
+		})
+		if errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission) {
+			return api.Invalidf("%w", err).
+				WithHint("use a directory that root owns below /mnt, /media, /srv or /opt, on a writable disk")
+		}
+		return err
+	})
+}
+
+func (c remoteCall) serve(ctx context.Context, s io.ReadWriter) error {
+	config := target.Config{URL: c.Dir}
+	if config.Kind() != target.Directory {
+		return api.Invalidf("invalid directory %.80q", c.Dir)
+	}
+	t, err := target.Open(ctx, config)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = t.Close() }() // every write has already reported its outcome
+	switch c.Method {
+	case "put":
+		return t.Put(ctx, c.Name, s)
+	case "delete":
+		return t.Delete(ctx, c.Name)
+	case "warning":
+		_, err := io.WriteString(s, t.Warning(ctx))
+		return err
+	case "list":
+		list, err := t.List(ctx, c.Name)
+		if err != nil {
+			return err
+		}
+		return json.NewEncoder(s).Encode(list)
+	case "get":
+		r, err := t.Get(ctx, c.Name)
+		if err != nil {
+			return err
+		}
+		_, err = io.Copy(s, r)
+		return errors.Join(err, r.Close())
+	}
+	return errors.ErrUnsupported
+}

@@ -1,0 +1,147 @@
+package volumebackup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strconv"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/clusterbackup"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/workload"
+)
+
+// Wanted selects a backup among those of a volume's name.
+type Wanted struct {
+	// From is the target. The default is that of the volume.
+	From string
+	Key  clusterbackup.Key
+	// TrustOldKeys allows a Key from before the cluster got new keys.
+	TrustOldKeys bool
+	// At, if not zero, selects the newest state from before that time.
+	At time.Time
+	// Deleted selects only the backups of earlier volumes of that name.
+	Deleted bool
+	// Newest accepts the first backups of a volume that was created again. Otherwise they require At.
+	Newest bool
+	// Scheduled selects only the backups in the directory that receives the volume's uploads.
+	Scheduled bool
+}
+
+// Source is the backup that a volume is restored from.
+type Source struct {
+	// Archive is the one to read. If Disk is set, it is the last object that may be read, and package history does so.
+	Archive
+	Wanted
+	Dir, Disk string
+	Volume    workload.Data
+	Options   transfer.Options
+	Store     *Store
+	// Recreated means that Newest has selected one of the first backups of a volume that was created again.
+	Recreated bool
+	// Needs is the space that the files of an archive take.
+	Needs transfer.Space
+}
+
+// Find returns the backup of d that w selects. For an archive, it checks the signature and the key. The caller must close
+// the result.
+func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Source, err error) {
+	t := taskOf(d)
+	if t.To = cmp.Or(w.From, t.To); t.To == "" {
+		return nil, api.Invalidf("it has no backup target").WithHint("use --from to name one")
+	}
+	src := &Source{Wanted: w, Volume: d}
+	if src.Store, err = s.openFor(ctx, t.To, w.Key, w.TrustOldKeys); err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			src.Close()
+		}
+	}()
+	c, err := s.catalog(ctx, src.Store, d)
+	if err != nil {
+		return nil, err
+	}
+	if w.Scheduled {
+		t.disk = s.Disks.Dir(d)
+		c.spans = slices.DeleteFunc(c.spans, func(sp Span) bool { return sp.Dir != t.dir() || sp.oldKeys != "" })
+	}
+	var sp Span
+	if sp, src.Archive, err = c.choose(w, t.name); err != nil {
+		return nil, err
+	}
+	src.Dir = sp.Dir
+	src.Disk = sp.Disk
+	// A restore replaces the files of the present volume, which keeps its identity.
+	src.Options = transfer.Options{SkipDevices: true, Created: c.created}
+	if w.At.IsZero() && !w.Deleted {
+		if err := s.withheld(t, src); err != nil {
+			return nil, err
+		}
+		err := c.ambiguous(t.name)
+		if err != nil && !w.Newest {
+			return nil, err
+		}
+		src.Recreated = err != nil
+	}
+	if src.Disk != "" {
+		return src, nil
+	}
+	m, err := src.Store.Manifest(ctx, src.Name)
+	if err != nil {
+		return nil, suggestOlder(err)
+	}
+	src.Options.Size, _ = strconv.ParseInt(m.Meta[metaSize], 10, 64) // only an estimate
+	src.Needs.Bytes, _ = strconv.ParseInt(cmp.Or(m.Meta[metaSpace], m.Meta[metaSize]), 10, 64)
+	src.Needs.Files, _ = strconv.ParseInt(m.Meta[metaInodes], 10, 64)
+	src.Options.File = m.Meta[metaFile] == "true"
+	if err := m.Opens(w.Key); err != nil {
+		return nil, err
+	}
+	return src, nil
+}
+
+// withheld returns an error if the leader has made a newer archive than src, which the target claims to be the newest.
+func (s *Service) withheld(t task, src *Source) error {
+	if t.protected() || src.Store.oldCA != nil {
+		return nil
+	}
+	var newest Archive
+	s.update(t, func(st *state) { newest = st.Archive })
+	madeNewer := newest.Number > src.Number
+	if src.Disk != "" { // a disk's objects are numbered separately
+		madeNewer = newest.Name != "" && newest.Time.After(src.Time)
+	}
+	if madeNewer {
+		return api.Conflictf("the target no longer has the newest backup, of %s", stamp(newest.Time)).
+			WithHint("use --at %s to restore the one before it", stamp(src.Time))
+	}
+	return nil
+}
+
+// Close closes the connection to the target.
+func (s *Source) Close() { s.Store.Close() }
+
+// Verify downloads the archive and checks it against its signed checksum.
+func (s *Source) Verify(ctx context.Context) error {
+	op.Report(ctx, op.Progress{Text: "verifying the backup of " + s.Volume.App + "/" + s.Volume.Name})
+	return suggestOlder(s.Store.Verify(ctx, s.Name))
+}
+
+// Read calls read with the compressed tar archive. See [Store.Get].
+func (s *Source) Read(ctx context.Context, read func(io.Reader) error) error {
+	return suggestOlder(s.Store.Get(ctx, s.Name, s.Key, read))
+}
+
+func suggestOlder(err error) error {
+	if errors.Is(err, ErrDamaged) {
+		return api.Conflictf("%w", err).WithHint("run `piccolo backup archives`, and choose an older backup with --at")
+	}
+	return err
+}
