@@ -149,7 +149,12 @@ func (p adapters) Restarting(node string) (restarting, attached bool) { return p
 
 func (p adapters) LastHeard(n topology.Node) *time.Time { return p.lastHeard(n) }
 
-func (p adapters) ChangeNode(ctx context.Context, id string, change func(*topology.Node) error, opts ...store.WriteOption) (topology.Node, error) {
+func (p adapters) ChangeNode(
+	ctx context.Context,
+	id string,
+	change func(*topology.Node) error,
+	opts ...store.WriteOption,
+) (topology.Node, error) {
 	return p.changeNode(ctx, id, change, opts...)
 }
 

@@ -21,7 +21,13 @@ import (
 
 // Attach serves a node's session until ctx is done, the node disconnects, or a newer session replaces it. connection
 // identifies the session's connection. From then on, the node's calls are accepted only on that connection.
-func (m *Master) Attach(ctx context.Context, connection string, h workload.Hello, send func(workload.Notice) error, receive func() (workload.Answer, error)) error {
+func (m *Master) Attach(
+	ctx context.Context,
+	connection string,
+	h workload.Hello,
+	send func(workload.Notice) error,
+	receive func() (workload.Answer, error),
+) error {
 	if err := validate.Hello(h); err != nil {
 		return fmt.Errorf("attach node: %w", err)
 	}
@@ -119,7 +125,8 @@ func (m *Master) admitBoard(ctx context.Context, n topology.Node, h workload.Hel
 		return fmt.Errorf("check whether the old board of node %s holds a lease: %w", n.Name, err)
 	}
 	if left := m.mayRunExclusive(n.ID); left > 0 {
-		return fmt.Errorf("attach node %s on a different board: %w: the old board may run its exclusive containers for another %s; this board retries automatically",
+		return fmt.Errorf("attach node %s on a different board: %w: "+
+			"the old board may run its exclusive containers for another %s; this board retries automatically",
 			n.Name, topology.ErrTransition, left.Round(time.Second))
 	}
 	return nil
@@ -154,7 +161,9 @@ func (m *Master) alertUnknownNode(ctx context.Context, h workload.Hello) {
 	}
 	m.raise(ctx, workload.Alert{
 		Kind: unknownNode, Node: h.Node, NodeName: h.Node, Severity: workload.SeverityWarning,
-		Message: fmt.Sprintf("node %s at %s belongs to this cluster but has no record: it joined after the restored backup was taken", h.Node, h.IP),
+		Message: fmt.Sprintf(
+			"node %s at %s belongs to this cluster but has no record: it joined after the restored backup was taken",
+			h.Node, h.IP),
 		Hint: "its containers keep running; to rejoin it, run `piccolo token create`, then " +
 			"`systemctl stop piccolo && piccolo reset` and `piccolo join` as root on the node (`ssh " + h.IP + "`), " +
 			"then `piccolo alert ack " + alertID(unknownNode, h.Node) + "`",
@@ -164,13 +173,18 @@ func (m *Master) alertUnknownNode(ctx context.Context, h workload.Hello) {
 func (m *Master) refuseIdentity(ctx context.Context, n topology.Node, from string) error {
 	hint := "turn off the board you do not want to keep, and the other is accepted automatically"
 	if n.Role != topology.RoleMaster { // resetting a master may destroy the cluster
-		hint += "; to keep both, run `systemctl stop piccolo && piccolo reset` on the copy, then join it; if the identity was stolen, run `piccolo node rm " + n.Name + "` and join the board again"
+		hint += "; to keep both, run `systemctl stop piccolo && piccolo reset` on the copy, then join it; " +
+			"if the identity was stolen, run `piccolo node rm " + n.Name + "` and join the board again"
 	}
 	m.raise(ctx, workload.Alert{
-		Kind: identityInUse, Node: n.ID, Severity: workload.SeverityError,
-		Message: fmt.Sprintf("a second machine at %s uses the identity of node %s and was refused", from, n.Name), Hint: hint,
+		Kind:     identityInUse,
+		Node:     n.ID,
+		Severity: workload.SeverityError,
+		Message:  fmt.Sprintf("a second machine at %s uses the identity of node %s and was refused", from, n.Name),
+		Hint:     hint,
 	})
-	return fmt.Errorf("refuse node %s from %s: %w: this machine is accepted automatically once the other is off", n.Name, from, topology.ErrIdentityInUse)
+	return fmt.Errorf("refuse node %s from %s: %w: this machine is accepted automatically once the other is off",
+		n.Name, from, topology.ErrIdentityInUse)
 }
 
 // sessionNode returns a member's record and its session on the given connection. A certificate alone is not sufficient,
@@ -185,7 +199,8 @@ func (m *Master) sessionNode(ctx context.Context, connection, id string) (topolo
 	case s != nil && s.Connection == connection:
 		return n, s, nil
 	case s == nil || s.Former == connection:
-		return n, nil, fmt.Errorf("call from node %s: %w: the node must first attach on the same connection", n.Name, topology.ErrTransition)
+		return n, nil, fmt.Errorf("call from node %s: %w: the node must first attach on the same connection",
+			n.Name, topology.ErrTransition)
 	}
 	from, _, err := net.SplitHostPort(connection)
 	if err != nil {
@@ -195,7 +210,12 @@ func (m *Master) sessionNode(ctx context.Context, connection, id string) (topolo
 }
 
 // NextPlan is like Plan, for calls from the node on the connection of its session.
-func (m *Master) NextPlan(ctx context.Context, connection, id string, applied int64, applyError string) (*workload.Plan, error) {
+func (m *Master) NextPlan(
+	ctx context.Context,
+	connection, id string,
+	applied int64,
+	applyError string,
+) (*workload.Plan, error) {
 	n, _, err := m.sessionNode(ctx, connection, id)
 	if err != nil {
 		return nil, err
@@ -258,7 +278,8 @@ func (m *Master) member(ctx context.Context, id string) (topology.Node, error) {
 	}
 	// Do not return ErrRemoved, which stops the agent permanently. The store may have been lost or restored from an
 	// older backup.
-	return topology.Node{}, fmt.Errorf("node %s: %w: %w", topology.Shorten(id), topology.ErrUnknownNode, store.ErrNotFound)
+	return topology.Node{}, fmt.Errorf("node %s: %w: %w",
+		topology.Shorten(id), topology.ErrUnknownNode, store.ErrNotFound)
 }
 
 // absent reports whether err proves that the record does not exist. ErrInvalid means that no node can have the ID.
@@ -291,7 +312,8 @@ func (m *Master) attached(ctx context.Context, h workload.Hello) error {
 		}
 	}
 	m.stats.edit(h.Node, func(f *nodeStats) { f.applied = h.AppliedRevision })
-	if a, ok := m.alerts.Get(alertID(identityInUse, h.Node)); ok && m.opts.Now().Sub(a.Value.RaisedAt) > identityAlertKept {
+	a, ok := m.alerts.Get(alertID(identityInUse, h.Node))
+	if ok && m.opts.Now().Sub(a.Value.RaisedAt) > identityAlertKept {
 		m.clear(ctx, a.Key)
 	}
 	// A master that was stalled may still see its own old lease after another master has replaced it.

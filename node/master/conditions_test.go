@@ -38,13 +38,13 @@ func TestConditions(t *testing.T) {
 	}
 
 	o, holds := &leaderTerm{}, oldBackups(nil, nil, now)
-	if due, next := o.lasting(holds, nil, now); len(due) != 0 || next != backupTimeout {
+	if due, next := o.dueAlerts(holds, nil, now); len(due) != 0 || next != backupTimeout {
 		t.Errorf("at first: %v, again in %s", due, next)
 	}
-	if due, _ := o.lasting(holds, nil, now.Add(backupTimeout)); len(due) != 1 {
+	if due, _ := o.dueAlerts(holds, nil, now.Add(backupTimeout)); len(due) != 1 {
 		t.Errorf("after its time: %v", due)
 	}
-	if due, _ := new(leaderTerm).lasting(holds, map[string]workload.Alert{backupOld: holds[0].Alert}, now); len(due) != 1 {
+	if due, _ := new(leaderTerm).dueAlerts(holds, map[string]workload.Alert{backupOld: holds[0].Alert}, now); len(due) != 1 {
 		t.Error("a new leader calls it over")
 	}
 	due := failedUpdates([]workload.AppStatus{{Name: "a", State: workload.AppRunning}, {Name: "shop", Revision: 4, State: workload.AppRolledBack}})

@@ -36,7 +36,8 @@ type Controller struct {
 	Run func(ctx context.Context) error
 	// Lead runs on the leader until ctx is done, which marks the end of the term. Its writes must carry the term.
 	Lead func(ctx context.Context, term store.Term) error
-	// Wake is called on every master after each change of a kind in WakeOn, or of a record in Inputs. It must not block.
+	// Wake is called on every master after each change of a kind in WakeOn, or of a record in Inputs. It must not
+	// block.
 	Wake   func()
 	WakeOn Change
 	Inputs []records.Input
@@ -101,7 +102,8 @@ func (m *Master) builtinControllers() []Controller {
 			Wake:    m.apps.Replan,
 			WakeOn:  status | ConfigChanged | homes,
 		},
-		{Wake: m.apps.Changed, WakeOn: status | homes}, // losing a node changes the state of its instances even if no plan changes
+		// Losing a node changes the state of its instances even if no plan changes.
+		{Wake: m.apps.Changed, WakeOn: status | homes},
 		{Run: m.monitor.Run, Lead: m.monitor.Lead},
 		{Lead: m.members.Lead, Wake: m.members.Wake, WakeOn: NodesChanged | ConfigChanged},
 		{Mirrors: []mirror.Any{m.history.Mirror()}, Run: m.history.Run},

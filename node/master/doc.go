@@ -4,6 +4,6 @@
 // constantly (heartbeats, usage) is never stored. Each state change is one transaction on one record, checked against
 // the transition table in package topology, so any goroutine may make it.
 //
-// Subpackages implement the parts of the control plane, adapters.go connects them, and controller.go lists them. Features
-// add their own controllers. The package never imports agent or api: they declare the interfaces they need.
+// Subpackages implement the parts of the control plane, adapters.go connects them, and controller.go lists them.
+// Features add their own controllers. The package never imports agent or api: they declare the interfaces they need.
 package master

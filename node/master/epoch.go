@@ -76,9 +76,12 @@ func (m *Master) sameHistory(who string, theirs workload.Epoch) error {
 	case theirs == (workload.Epoch{}): // the node knows no epoch yet, or its version predates epochs
 		return nil
 	case theirs.Newer(mine):
-		return fmt.Errorf("%w: node %s is in epoch %s, but this master is in epoch %s", topology.ErrSuperseded, m.nodes.NameOf(who), theirs, mine)
+		return fmt.Errorf("%w: node %s is in epoch %s, but this master is in epoch %s",
+			topology.ErrSuperseded, m.nodes.NameOf(who), theirs, mine)
 	case theirs.Rival(mine):
-		return fmt.Errorf("%w: node %s is in a conflicting epoch %s: two masters that could not reach each other each started one; run `piccolo recover` on the master to keep", topology.ErrSuperseded, m.nodes.NameOf(who), theirs)
+		return fmt.Errorf("%w: node %s is in a conflicting epoch %s: "+
+			"two masters that could not reach each other each started one; run `piccolo recover` on the master to keep",
+			topology.ErrSuperseded, m.nodes.NameOf(who), theirs)
 	}
 	return nil
 }
@@ -97,14 +100,19 @@ func (m *Master) reportNewerEpoch(node string, theirs workload.Epoch) {
 
 // ExchangeStatus takes another master's status and returns this master's. It also answers removed masters, which must
 // learn that they may no longer lead.
-func (m *Master) ExchangeStatus(ctx context.Context, master string, theirs workload.Standing) (workload.Standing, error) {
+func (m *Master) ExchangeStatus(
+	ctx context.Context,
+	master string,
+	theirs workload.Standing,
+) (workload.Standing, error) {
 	if theirs.Epoch.Newer(m.Epoch()) {
 		m.opts.OnNewerEpoch()
 	}
 	s := workload.Standing{Epoch: m.Epoch()}
 	if m.opts.Clock != nil {
 		said := m.opts.Clock.Say()
-		s.Wall, s.Sound = said.Wall, said.Sound
+		s.Wall = said.Wall
+		s.Sound = said.Sound
 	}
 	var err error
 	if s.Revision, err = m.opts.Store.Revision(ctx); err != nil {
@@ -169,7 +177,8 @@ func (m *Master) StoreBack(ctx context.Context, what string) error {
 		Severity: workload.SeverityWarning,
 		Message:  what,
 		Hint: "if files were damaged, check " + workload.SSHCommand(n.Value.IP, "dmesg") +
-			" for a failing SD card; verify that your latest changes are present, then run `piccolo alert ack " + alertID(storeRestored, m.opts.Self) + "`",
+			" for a failing SD card; verify that your latest changes are present, " +
+			"then run `piccolo alert ack " + alertID(storeRestored, m.opts.Self) + "`",
 		RaisedAt: m.opts.Now(),
 	}
 	_, _, err := m.alerts.Collection.Put(ctx, a.ID, a)

@@ -110,7 +110,11 @@ func (m *Master) keepLongerLease(id string, had attachment, ttl time.Duration) t
 
 // Heartbeat handles a heartbeat sent on the connection of the node's session. It writes nothing unless the node's state
 // changes.
-func (m *Master) Heartbeat(ctx context.Context, connection string, h workload.Heartbeat) (workload.HeartbeatReply, error) {
+func (m *Master) Heartbeat(
+	ctx context.Context,
+	connection string,
+	h workload.Heartbeat,
+) (workload.HeartbeatReply, error) {
 	n, s, err := m.sessionNode(ctx, connection, h.Node)
 	if err != nil {
 		return workload.HeartbeatReply{}, err
@@ -128,10 +132,12 @@ func (m *Master) Heartbeat(ctx context.Context, connection string, h workload.He
 	m.usage.Record(h.Node, h.Usage, time.Since(m.usage.Began))
 	if n.Format != s.Hello.Format { // a format 0 master wrote the record
 		if _, err := m.changeNode(ctx, h.Node, func(n *topology.Node) error {
-			n.Format, n.FormatOf = s.Hello.Format, n.Version
+			n.Format = s.Hello.Format
+			n.FormatOf = n.Version
 			return nil
 		}); err != nil {
-			m.opts.Logger.Info("cannot record node format, retrying on the next heartbeat", "node", n.Name, "error", err)
+			m.opts.Logger.Info("cannot record node format, retrying on the next heartbeat",
+				"node", n.Name, "error", err)
 		}
 	}
 	lease, err := m.renewLease(ctx, h.Node)
@@ -202,7 +208,8 @@ func (m *Master) Report(ctx context.Context, connection string, r workload.Repor
 	}
 	if old, ok := m.reports.Get(r.Node); ok && !r.Complete {
 		if len(r.Containers) == 0 {
-			r.Containers = old.Value.Containers // keep the last known containers from before Podman and the agent went down
+			// Keep the last known containers from before Podman and the agent went down.
+			r.Containers = old.Value.Containers
 		}
 		r.Instances = withUnseen(r.Instances, old.Value.Instances)
 	}
@@ -238,7 +245,8 @@ func (m *Master) Report(ctx context.Context, connection string, r workload.Repor
 // unresponsive cannot see them.
 func withUnseen(reported, before []workload.InstanceStatus) []workload.InstanceStatus {
 	for _, i := range before {
-		if len(reported) < validate.MaxInstances && !slices.ContainsFunc(reported, func(s workload.InstanceStatus) bool { return s.ID == i.ID }) {
+		isInstance := func(s workload.InstanceStatus) bool { return s.ID == i.ID }
+		if len(reported) < validate.MaxInstances && !slices.ContainsFunc(reported, isInstance) {
 			i.Halted = false
 			reported = append(slices.Clip(reported), i)
 		}
@@ -248,7 +256,8 @@ func withUnseen(reported, before []workload.InstanceStatus) []workload.InstanceS
 
 // reportContent encodes a report for comparison, without its sequence number and time.
 func reportContent(r workload.Report) ([]byte, error) {
-	r.Sequence, r.At = 0, time.Time{}
+	r.Sequence = 0
+	r.At = time.Time{}
 	return json.Marshal(r)
 }
 
@@ -319,7 +328,8 @@ func (m *Master) keepReport(ctx context.Context, r workload.Report) error {
 	if err != nil {
 		return err
 	}
-	r.Sequence, r.At = 0, time.Time{}
+	r.Sequence = 0
+	r.At = time.Time{}
 	opts := []store.WriteOption{store.ForRemoval()}
 	if old, ok := m.reports.Get(r.Node); !ok || old.Value.Conditions.String() != r.Conditions.String() {
 		opts = append(opts, store.Urgent()) // one of the conditions is a full disk
@@ -351,8 +361,11 @@ func (m *Master) putReport(ctx context.Context, r workload.Report, opts []store.
 	for try := 1; ; try++ {
 		f, _ := m.stats.get(r.Node)
 		fences := []store.Op{m.nodes.Collection.OpCheck(r.Node, store.AnyRevision), m.leases.OpCheck(r.Node, f.lease)}
-		_, written, err = mirror.Put(ctx, m.reports, r.Node, func(workload.Report) workload.Report { return r }, fences, opts...)
-		raced := errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrExists) || errors.Is(err, store.ErrNotFound)
+		replace := func(workload.Report) workload.Report { return r }
+		_, written, err = mirror.Put(ctx, m.reports, r.Node, replace, fences, opts...)
+		raced := errors.Is(err, store.ErrConflict) ||
+			errors.Is(err, store.ErrExists) ||
+			errors.Is(err, store.ErrNotFound)
 		if try == reportTries || !raced {
 			return written, err
 		}

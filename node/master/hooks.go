@@ -29,8 +29,8 @@ type Hooks struct {
 	// unknown. CheckSession authenticates a user's session. By default, both refuse every credential.
 	CheckKey     func(context.Context, auth.Token) (auth.Principal, error)
 	CheckSession func(ctx context.Context, user, bearer string) (auth.Principal, error)
-	// TokenUsed is called for each request with a valid admin token or key, and must not block. AddLastUse adds the uses
-	// that are not stored yet to a list of tokens.
+	// TokenUsed is called for each request with a valid admin token or key, and must not block. AddLastUse adds the
+	// uses that are not stored yet to a list of tokens.
 	TokenUsed  func(ctx context.Context, id string)
 	AddLastUse func(context.Context, []auth.APIRecord)
 	// Related returns the names of the parent cluster, if any, and of the children. See [Master.TopologyChanged].
@@ -44,8 +44,10 @@ type Hooks struct {
 // defaultHooks returns the hooks of a master without features.
 func defaultHooks() Hooks {
 	return Hooks{
-		Related:  func() (string, []string) { return "", nil },
-		CheckKey: func(context.Context, auth.Token) (auth.Principal, error) { return auth.Principal{}, store.ErrNotFound },
+		Related: func() (string, []string) { return "", nil },
+		CheckKey: func(context.Context, auth.Token) (auth.Principal, error) {
+			return auth.Principal{}, store.ErrNotFound
+		},
 		CheckSession: func(context.Context, string, string) (auth.Principal, error) {
 			return auth.Principal{}, auth.ErrUnauthenticated
 		},
@@ -73,14 +75,17 @@ const featureAlert = "feature."
 
 func (m *Master) isFeatureAlert(a workload.Alert) bool {
 	return strings.HasPrefix(a.ID, featureAlert) ||
-		slices.ContainsFunc(m.Hooks.Alerts, func(s AlertSource) bool { return s.Released != "" && s.Released == a.Kind })
+		slices.ContainsFunc(m.Hooks.Alerts, func(s AlertSource) bool {
+			return s.Released != "" && s.Released == a.Kind
+		})
 }
 
 func (m *Master) featureConditions() (out []condition) {
 	for _, source := range m.Hooks.Alerts {
 		for _, a := range source.List() {
 			id := alertID(a.Kind, cmp.Or(a.ID, a.Node))
-			if strings.Contains(id, "/") || store.ValidateKey(featureAlert+id) != nil { // the ID is also part of a route
+			if strings.Contains(id, "/") || store.ValidateKey(featureAlert+id) != nil {
+				// The ID is also part of a route.
 				id = fmt.Sprintf("%s-%.6x", a.Kind, sha256.Sum256([]byte(id)))
 			}
 			a.ID = id

@@ -68,7 +68,10 @@ func (m *Master) keyring() workload.Keyring {
 // keyringChanged sends the new keys to every node that is still a member.
 func (m *Master) keyringChanged(_ string, old, new *meshKeyring) {
 	if old != nil && new != nil && old.Step != keyringSettled && new.Step == keyringSettled {
-		m.log(workload.Event{Kind: "KeysReplaced", Message: "gossip key rotated; removed nodes can no longer read gossip traffic"})
+		m.log(workload.Event{
+			Kind:    "KeysReplaced",
+			Message: "gossip key rotated; removed nodes can no longer read gossip traffic",
+		})
 	}
 	for _, s := range m.sessions.All() {
 		s.SendKeyring()

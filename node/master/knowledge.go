@@ -95,7 +95,8 @@ func (m *Master) publishContainers(id string, old, new *workload.Report) {
 	seen := map[string]bool{}
 	if new != nil {
 		for _, c := range new.Containers {
-			c.Node, c.NodeName = id, name
+			c.Node = id
+			c.NodeName = name
 			seen[c.ID] = true
 			m.opts.Publisher.Publish("container", id+"/"+c.ID, c)
 		}
@@ -113,7 +114,8 @@ func (m *Master) publishAlerts(id string, old, new *workload.Report) {
 	standing := map[string]bool{}
 	if new != nil {
 		for _, a := range new.Alerts {
-			a.Node, a.NodeName = id, m.nodes.NameOf(id)
+			a.Node = id
+			a.NodeName = m.nodes.NameOf(id)
 			standing[a.ID] = true
 			m.opts.Publisher.Publish("alert", a.ID, a)
 		}
@@ -150,7 +152,8 @@ func (m *Master) Alerts() []workload.Alert {
 			continue
 		}
 		for _, a := range r.Value.Alerts {
-			a.Node, a.NodeName = r.Key, n.Value.Name
+			a.Node = r.Key
+			a.NodeName = n.Value.Name
 			out = append(out, a)
 			m.Hooks.NodeHint(&out[len(out)-1])
 		}

@@ -202,9 +202,14 @@ func New(o Options) (*Master, error) {
 	m.leases = mirror.New(o.Store, o.Logger, "leases", "lease", m.leaseChanged)
 	m.alerts = mirror.New(o.Store, o.Logger, "alerts", "alert", m.alertChanged)
 	m.keyrings = mirror.New(o.Store, o.Logger, "mesh", "keyring", m.keyringChanged)
-	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) { m.Notify(EpochChanged) })
-	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.reassignBackups) })
-	m.oldKeys = mirror.New(o.Store, o.Logger, oldKeysPrefix, oldKeysKind, func(string, *bool, *bool) { m.Notify(NodesChanged) })
+	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) {
+		m.Notify(EpochChanged)
+	})
+	onRecoveryKey := func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.reassignBackups) }
+	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", onRecoveryKey)
+	m.oldKeys = mirror.New(o.Store, o.Logger, oldKeysPrefix, oldKeysKind, func(string, *bool, *bool) {
+		m.Notify(NodesChanged)
+	})
 	m.apps = m.newApps()
 	m.members = m.newMembers()
 	m.audit = history.NewAudit(o.Store, o.Now, o.Logger)
@@ -287,11 +292,15 @@ func (m *Master) checkCluster(ctx context.Context) error {
 	case errors.Is(err, store.ErrUnreadable):
 		return nil
 	case errors.Is(err, store.ErrNotFound):
-		return fmt.Errorf("the store is empty, but this node is a master of cluster %s: restore etcd/ in the data directory from a copy, or run `piccolo reset` to abandon the cluster", m.opts.ClusterID)
+		return fmt.Errorf("the store is empty, but this node is a master of cluster %s: "+
+			"restore etcd/ in the data directory from a copy, or run `piccolo reset` to abandon the cluster",
+			m.opts.ClusterID)
 	case err != nil:
 		return fmt.Errorf("read cluster record: %w", err)
 	case c.Value.ID != m.opts.ClusterID:
-		return fmt.Errorf("the store belongs to cluster %s (%s), but this node is a master of %s: restore this node's own etcd/ in the data directory", c.Value.Name, c.Value.ID, m.opts.ClusterID)
+		return fmt.Errorf("the store belongs to cluster %s (%s), but this node is a master of %s: "+
+			"restore this node's own etcd/ in the data directory",
+			c.Value.Name, c.Value.ID, m.opts.ClusterID)
 	}
 	return nil
 }

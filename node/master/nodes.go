@@ -25,12 +25,19 @@ type revocation struct {
 
 // refusal returns the error that is sent to the removed node.
 func (r revocation) refusal() error {
-	return fmt.Errorf("%w: %s was %s by %s on %s", topology.ErrRemoved, r.Name, r.Why, r.By, r.At.UTC().Format(time.DateTime+" UTC"))
+	return fmt.Errorf("%w: %s was %s by %s on %s",
+		topology.ErrRemoved, r.Name, r.Why, r.By,
+		r.At.UTC().Format(time.DateTime+" UTC"))
 }
 
 // changeNode is the only writer of a node record after its creation. It returns once this master's mirror has the
 // change.
-func (m *Master) changeNode(ctx context.Context, id string, change func(*topology.Node) error, opts ...store.WriteOption) (topology.Node, error) {
+func (m *Master) changeNode(
+	ctx context.Context,
+	id string,
+	change func(*topology.Node) error,
+	opts ...store.WriteOption,
+) (topology.Node, error) {
 	var out topology.Node
 	revision, _, err := m.nodes.Collection.Modify(ctx, id, func(n *topology.Node) error {
 		status := n.Status
@@ -99,7 +106,9 @@ func (m *Master) mayOffer(n topology.Node) error {
 	plan, _ := m.plans.Get(n.ID)
 	for _, i := range plan.Value.Instances {
 		if p, closed := i.Spec.Unoffered(n.Ports); closed {
-			return topology.Invalidf("%s/%s publishes port %s directly on %s: add the port to the list, or move the service to another node first", i.App, i.Service, p, n.Name)
+			return topology.Invalidf("%s/%s publishes port %s directly on %s: "+
+				"add the port to the list, or move the service to another node first",
+				i.App, i.Service, p, n.Name)
 		}
 	}
 	return topology.Understood(m.nodes.Masters(), 2, "node port lists")
@@ -112,7 +121,8 @@ const formerNames = 1
 func (m *Master) mayRename(n topology.Node, name string) error {
 	for _, other := range m.nodes.Values() {
 		if other.ID != n.ID && other.Called(name) {
-			return fmt.Errorf("rename node %s: %w: the name %q belongs to node %s (%s)", n.Name, store.ErrExists, name, other.Name, other.ID)
+			return fmt.Errorf("rename node %s: %w: the name %q belongs to node %s (%s)",
+				n.Name, store.ErrExists, name, other.Name, other.ID)
 		}
 	}
 	return topology.Understood(m.nodes.Masters(), formerNames, "renaming a node")
@@ -129,7 +139,8 @@ func (m *Master) SignalNode(ctx context.Context, id string, signal topology.Sign
 
 // SignalWith is like SignalNode, and commits more operations with the change. The signal must not remove the node.
 func (m *Master) SignalWith(ctx context.Context, id string, signal topology.Signal, with ...store.Op) error {
-	_, err := m.changeNode(ctx, id, func(n *topology.Node) error { return m.transition(n, signal, n.Reasons) }, store.WithOps(with...))
+	transition := func(n *topology.Node) error { return m.transition(n, signal, n.Reasons) }
+	_, err := m.changeNode(ctx, id, transition, store.WithOps(with...))
 	return err
 }
 
@@ -157,13 +168,19 @@ func (m *Master) terminate(ctx context.Context, id string, signal topology.Signa
 		return n, m.release(ctx, id)
 	}
 	s.Post(workload.Notice{Removed: gone.refusal().Error()})
-	time.AfterFunc(removedNotice, func() { s.End(topology.ErrRemoved) }) // the node is released when the session or the grace period ends
+	// The node is released when the session or the grace period ends.
+	time.AfterFunc(removedNotice, func() { s.End(topology.ErrRemoved) })
 	return n, nil
 }
 
 // revoke marks a node Terminating, revokes its key and requests a gossip key rotation in one transaction. An expired
 // join request leaves no revocation, and a pending node needs no rotation because it never received the keys.
-func (m *Master) revoke(ctx context.Context, id string, signal topology.Signal, by string) (topology.Node, revocation, error) {
+func (m *Master) revoke(
+	ctx context.Context,
+	id string,
+	signal topology.Signal,
+	by string,
+) (topology.Node, revocation, error) {
 	why := map[topology.Signal]string{topology.SignalRemove: "removed", topology.SignalRejected: "rejected"}[signal]
 	var n topology.Node
 	var gone revocation
@@ -295,7 +312,9 @@ func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (t
 		revision, _, err = m.cluster.Collection.Put(ctx, clusterKey, t)
 	}
 	if errors.Is(err, store.ErrConflict) {
-		return t, fmt.Errorf("change topology: %w: it has changed since it was read: read it again, or omit the revision", topology.ErrTransition)
+		return t, fmt.Errorf(
+			"change topology: %w: it has changed since it was read: read it again, or omit the revision",
+			topology.ErrTransition)
 	}
 	if err != nil {
 		return t, fmt.Errorf("change topology: %w", err)
@@ -313,7 +332,8 @@ func (m *Master) checkLogTarget(t topology.LogTarget) error {
 	}
 	for _, name := range []string{t.Secret, t.CA} {
 		if _, err := m.apps.File(workload.KindSecret, name); name != "" && err != nil {
-			return topology.Invalidf("logs: secret %q not found: create it with `piccolo secret create`", topology.Shorten(name))
+			return topology.Invalidf("logs: secret %q not found: create it with `piccolo secret create`",
+				topology.Shorten(name))
 		}
 	}
 	return topology.Understood(m.nodes.Values(), 1, "logs")

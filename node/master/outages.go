@@ -20,10 +20,14 @@ func outageID(app, service string) string { return alertID(appDown, app+"."+serv
 
 // outages returns a condition for each service that went down with a node. The condition holds until the service is
 // ready again.
-func outages(apps []workload.AppStatus, instances []workload.InstanceStatus, standing map[string]workload.Alert) (out []condition) {
+func outages(
+	apps []workload.AppStatus,
+	instances []workload.InstanceStatus,
+	activeAlerts map[string]workload.Alert,
+) (out []condition) {
 	for _, app := range apps {
 		for _, s := range app.Services {
-			before, active := standing[outageID(app.Name, s.Name)]
+			before, active := activeAlerts[outageID(app.Name, s.Name)]
 			if s.Down == "" {
 				if active && lacksReadyInstance(app, s) { // for example, a deploy is starting it again
 					out = append(out, condition{Alert: before})
@@ -39,7 +43,8 @@ func outages(apps []workload.AppStatus, instances []workload.InstanceStatus, sta
 				MessageMarks: s.DownMarks,
 				Hint:         showHint(app.Name),
 			}, delay: outageDelay}
-			failing, pending := false, false
+			failing := false
+			pending := false
 			for _, i := range instances {
 				switch {
 				case i.App != app.Name || i.Service != s.Name:
@@ -85,7 +90,11 @@ type restartStreak struct {
 
 // observe returns the updated history, one alert for each app in a restart loop, and the time until a loop can end (0
 // for none).
-func (h restartHistory) observe(instances []workload.InstanceStatus, standing map[string]workload.Alert, now time.Time) (_ restartHistory, loops map[string]workload.Alert, next time.Duration) {
+func (h restartHistory) observe(
+	instances []workload.InstanceStatus,
+	activeAlerts map[string]workload.Alert,
+	now time.Time,
+) (_ restartHistory, loops map[string]workload.Alert, next time.Duration) {
 	after := restartHistory{}
 	loops = map[string]workload.Alert{}
 	for _, i := range instances {
@@ -93,8 +102,12 @@ func (h restartHistory) observe(instances []workload.InstanceStatus, standing ma
 			continue
 		}
 		alert := workload.Alert{
-			ID: alertID(appDown, i.App), Kind: appDown, App: i.App, Severity: workload.SeverityError,
-			Message: i.App + "/" + i.Service + " keeps restarting on " + i.NodeName, Hint: "run `piccolo logs " + i.App + "/" + i.Service + "` to see its output",
+			ID:       alertID(appDown, i.App),
+			Kind:     appDown,
+			App:      i.App,
+			Severity: workload.SeverityError,
+			Message:  i.App + "/" + i.Service + " keeps restarting on " + i.NodeName,
+			Hint:     "run `piccolo logs " + i.App + "/" + i.Service + "` to see its output",
 		}
 		key := [2]string{i.Node, i.ID}
 		s, known := h[key]
@@ -102,10 +115,12 @@ func (h restartHistory) observe(instances []workload.InstanceStatus, standing ma
 			s.count = 0
 		}
 		switch {
-		case h == nil && i.Restarts >= loopRestarts && standing[alert.ID].Message == alert.Message: // the previous leader counted them
+		case h == nil && i.Restarts >= loopRestarts && activeAlerts[alert.ID].Message == alert.Message:
+			// The previous leader counted them.
 			s.count = loopRestarts
 			s.last = now
-		case known && i.Restarts > s.restarts && i.Failures <= 1: // consecutive failures have their own alert, which clears when they stop
+		// Consecutive failures have their own alert, which clears when they stop.
+		case known && i.Restarts > s.restarts && i.Failures <= 1:
 			s.count++
 			s.last = now
 		}

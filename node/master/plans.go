@@ -50,7 +50,10 @@ func (m *Master) Plan(ctx context.Context, id string, applied int64, applyError 
 	if err != nil {
 		return nil, err
 	}
-	m.stats.edit(id, func(f *nodeStats) { f.applied, f.applyError = applied, applyError })
+	m.stats.edit(id, func(f *nodeStats) {
+		f.applied = applied
+		f.applyError = applyError
+	})
 	m.publishNode(id)
 	m.monitor.JudgeSoon(id)
 	if r, ok := m.plans.Get(id); ok {
@@ -123,8 +126,12 @@ func (m *Master) checkPlanConflict(ctx context.Context, id string) {
 	}
 	m.raise(ctx, workload.Alert{
 		Kind: planContested, Node: id, Severity: workload.SeverityWarning,
-		Message: fmt.Sprintf("the node runs a plan (revision %d) that the masters have lost: their plan would stop %d of its containers and start %d", p.Applied, len(p.Stop), len(p.Start)),
-		Hint:    fmt.Sprintf("run `piccolo node plan %s` to see the differences and add --accept to apply the masters' plan; or redeploy the missing apps, and the node switches automatically", p.Name),
+		Message: fmt.Sprintf("the node runs a plan (revision %d) that the masters have lost: "+
+			"their plan would stop %d of its containers and start %d",
+			p.Applied, len(p.Stop), len(p.Start)),
+		Hint: fmt.Sprintf(
+			"run `piccolo node plan %s` to see the differences and add --accept to apply the masters' plan; "+
+				"or redeploy the missing apps, and the node switches automatically", p.Name),
 	})
 }
 
@@ -157,7 +164,9 @@ func (m *Master) NodePlan(ctx context.Context, id string) (workload.NodePlan, er
 // keeps a plan of revision own.
 func (m *Master) AcceptPlan(ctx context.Context, id string, own int64) (topology.Node, error) {
 	if l, _ := m.stats.get(id); !m.hasPlanConflict(id) || l.applied != own {
-		return topology.Node{}, fmt.Errorf("apply the masters' plan on %s instead of plan %d: %w: the node has no conflicting plan of that revision", m.nodes.NameOf(id), own, topology.ErrTransition)
+		return topology.Node{}, fmt.Errorf(
+			"apply the masters' plan on %s instead of plan %d: %w: the node has no conflicting plan of that revision",
+			m.nodes.NameOf(id), own, topology.ErrTransition)
 	}
 	return m.changeNode(ctx, id, func(n *topology.Node) error {
 		n.Supersedes = max(n.Supersedes, own)
@@ -219,13 +228,18 @@ type sealedPlan struct {
 
 // SealedPlans returns the newest plans that an attached node should relay, except those listed in have.
 // Each plan is encrypted to its node. more is true if some plans did not fit.
-func (m *Master) SealedPlans(ctx context.Context, connection, id string, have map[string]int64) (out [][]byte, more bool, err error) {
+func (m *Master) SealedPlans(
+	ctx context.Context,
+	connection, id string,
+	have map[string]int64,
+) (out [][]byte, more bool, err error) {
 	n, _, err := m.sessionNode(ctx, connection, id)
 	if err != nil {
 		return nil, false, err
 	}
 	if len(have) > maxHave {
-		return nil, false, fmt.Errorf("send sealed plans to node %s: %w", n.Name, topology.Invalidf("too many plans listed (%d): the limit is %d", len(have), maxHave))
+		cause := topology.Invalidf("too many plans listed (%d): the limit is %d", len(have), maxHave)
+		return nil, false, fmt.Errorf("send sealed plans to node %s: %w", n.Name, cause)
 	}
 	plans := m.carriedBy(id)
 	lean.SortFunc(plans, func(a, b store.Record[workload.Plan]) int { return cmp.Compare(b.Revision, a.Revision) })
@@ -257,7 +271,8 @@ func (m *Master) SealedPlan(node string) []byte {
 	n, _ := m.nodes.Get(node)
 	m.sealed.mu.Lock()
 	defer m.sealed.mu.Unlock()
-	if l := m.sealed.written[node]; l.revision == p.Revision && l.epoch == epoch.Known().Number && l.format == n.Value.Format {
+	l := m.sealed.written[node]
+	if l.revision == p.Revision && l.epoch == epoch.Known().Number && l.format == n.Value.Format {
 		return l.content
 	}
 	report, _ := m.reports.Get(node)

@@ -47,7 +47,7 @@ func (m *Master) TakePresence(master string, p workload.Presence) {
 		m.returned(p.Node)
 	}
 	if p.Heard && m.sessions.Get(p.Node) == nil {
-		m.stats.heard(p.Heartbeat, p.HeardAgo, m.opts.Now())
+		m.stats.relayedHeartbeat(p.Heartbeat, p.HeardAgo, m.opts.Now())
 		m.usage.Record(p.Node, p.Heartbeat.Usage, max(0, time.Since(m.usage.Began)-p.HeardAgo))
 		m.publishNode(p.Node)
 	}
@@ -112,7 +112,8 @@ func Expected(n topology.Node, now time.Time) bool {
 	return n.Status == topology.StatusInitializing || n.Status == topology.StatusReady && changesRole
 }
 
-// awaitSession waits while a node is between two sessions. It waits for a lost node only if that has announced a restart.
+// awaitSession waits while a node is between two sessions. It waits for a lost node only if that has announced a
+// restart.
 func (m *Master) awaitSession(ctx context.Context, id string) {
 	for began := time.Now(); !m.sessions.Attached(id); {
 		n, ok := m.nodes.Get(id)

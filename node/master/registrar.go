@@ -60,7 +60,9 @@ func (m *Master) Register(ctx context.Context, proven string, r workload.Registr
 	case err == nil && known.Value.Status == topology.StatusTerminating:
 		return workload.Admission{}, fmt.Errorf("%w: %s is being removed", topology.ErrRemoved, known.Value.Name)
 	case err == nil && proven != r.NodeID:
-		return workload.Admission{}, fmt.Errorf("register node %s: %w: this key belongs to node %s, and the sender did not prove that it holds the key", r.Name, auth.ErrDenied, known.Value.Name)
+		return workload.Admission{}, fmt.Errorf(
+			"register node %s: %w: this key belongs to node %s, and the sender did not prove that it holds the key",
+			r.Name, auth.ErrDenied, known.Value.Name)
 	case err == nil:
 		if err := m.checkRekeying(ctx, r); err != nil {
 			return workload.Admission{}, fmt.Errorf("register node %s: %w", known.Value.Name, err)
@@ -95,9 +97,12 @@ func (m *Master) inRole(ctx context.Context, n topology.Node, r workload.Registr
 	case r.Token == "": // a returning member
 		return n, refusal
 	case r.Role == topology.RoleSub:
-		return n, fmt.Errorf("%w: join with --role master, or run `piccolo node rm %s` on a master and join as a new node", refusal, n.Name)
+		return n, fmt.Errorf(
+			"%w: join with --role master, or run `piccolo node rm %s` on a master and join as a new node",
+			refusal, n.Name)
 	case c.Value.Config.Approval == topology.ApprovalManual:
-		return n, fmt.Errorf("%w: join with --role sub, then run `piccolo node promote %s` on a master", refusal, n.Name)
+		return n, fmt.Errorf("%w: join with --role sub, then run `piccolo node promote %s` on a master",
+			refusal, n.Name)
 	}
 	if err := m.useForRole(ctx, r); err != nil {
 		return n, err
@@ -161,7 +166,8 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 		}
 	}
 	if count >= maxNodes {
-		return topology.Node{}, fmt.Errorf("%w: the limit of %d nodes is reached: remove one with `piccolo node rm`", topology.ErrClusterFull, count)
+		return topology.Node{}, fmt.Errorf("%w: the limit of %d nodes is reached: remove one with `piccolo node rm`",
+			topology.ErrClusterFull, count)
 	}
 	c, ok := m.cluster.Get(clusterKey)
 	if !ok {
@@ -198,14 +204,16 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 			return n, err
 		}
 	}
-	return n, m.nodes.Commit(ctx, append([]store.Op{m.revoked.OpCheck(n.ID, 0), m.nodes.Collection.OpCreate(n.ID, n)}, writes...)...)
+	create := []store.Op{m.revoked.OpCheck(n.ID, 0), m.nodes.Collection.OpCreate(n.ID, n)}
+	return n, m.nodes.Commit(ctx, append(create, writes...)...)
 }
 
 // nameTaken returns the error for a name that n uses. If n is lost, the joining board may be n with a new SD card.
 func nameTaken(n topology.Node, name string) error {
 	remedy := "choose a different name with --name"
 	if n.Lost() && n.Name == name {
-		remedy = fmt.Sprintf("if this board replaces it, run `piccolo node rm %s` on a master first; otherwise choose a different name with --name", name)
+		remedy = fmt.Sprintf("if this board replaces it, run `piccolo node rm %s` on a master first; "+
+			"otherwise choose a different name with --name", name)
 	}
 	return fmt.Errorf("%w: the name %q belongs to another node (%s, %s): %s", store.ErrExists, name, n.ID, n.IP, remedy)
 }
@@ -214,7 +222,9 @@ func nameTaken(n topology.Node, name string) error {
 func (m *Master) checkToken(ctx context.Context, r workload.Registration) (store.Record[auth.JoinRecord], error) {
 	none := store.Record[auth.JoinRecord]{}
 	if r.Token == "" {
-		return none, fmt.Errorf("%w: unknown node key and no join token: run `piccolo token create` on a master to get one", auth.ErrUnauthenticated)
+		return none, fmt.Errorf(
+			"%w: unknown node key and no join token: run `piccolo token create` on a master to get one",
+			auth.ErrUnauthenticated)
 	}
 	token, err := auth.ParseJoinToken(r.Token)
 	if err != nil {
@@ -223,7 +233,8 @@ func (m *Master) checkToken(ctx context.Context, r workload.Registration) (store
 	record, err := m.tokens.Get(ctx, token.ID)
 	if err != nil {
 		if errors.Is(err, store.ErrNotFound) {
-			return none, fmt.Errorf("%w: unknown join token %s: it was deleted or belongs to another cluster", auth.ErrDenied, token.ID)
+			return none, fmt.Errorf("%w: unknown join token %s: it was deleted or belongs to another cluster",
+				auth.ErrDenied, token.ID)
 		}
 		return none, err
 	}

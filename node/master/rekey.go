@@ -37,7 +37,9 @@ func Rekey(ctx context.Context, st *store.Member, self string, seed Seed, now ti
 	if err != nil {
 		return out, err
 	}
-	out.Others = slices.DeleteFunc(all, func(n topology.Node) bool { return n.ID == self || n.Status == topology.StatusTerminating })
+	out.Others = slices.DeleteFunc(all, func(n topology.Node) bool {
+		return n.ID == self || n.Status == topology.StatusTerminating
+	})
 	slices.SortFunc(out.Others, func(a, b topology.Node) int { return strings.Compare(a.Name, b.Name) })
 	if err := topology.Understood(out.Others, apps.RekeyFormat, "new keys"); err != nil {
 		return out, err
@@ -53,7 +55,8 @@ func Rekey(ctx context.Context, st *store.Member, self string, seed Seed, now ti
 			n.RoleReason = "the cluster got new keys"
 		}
 		if n, err = unreachable(n, now); err == nil {
-			err = cmp.Or(put(ctx, nodes, n.ID, n), put(ctx, store.NewCollection[bool](st, oldKeysPrefix, oldKeysKind), n.ID, true))
+			oldKeys := store.NewCollection[bool](st, oldKeysPrefix, oldKeysKind)
+			err = cmp.Or(put(ctx, nodes, n.ID, n), put(ctx, oldKeys, n.ID, true))
 		}
 		if err != nil {
 			return out, err
@@ -64,7 +67,12 @@ func Rekey(ctx context.Context, st *store.Member, self string, seed Seed, now ti
 	return out, cmp.Or(
 		records.DeleteAll(ctx, tokens), put(ctx, tokens, seed.JoinToken.ID, seed.JoinToken),
 		records.DeleteAll(ctx, admins), put(ctx, admins, seed.AdminUser.ID, seed.AdminUser),
-		put(ctx, store.NewCollection[meshKeyring](st, "mesh", "keyring"), keyringKey, meshKeyring{Keyring: seed.Keyring}),
+		put(
+			ctx,
+			store.NewCollection[meshKeyring](st, "mesh", "keyring"),
+			keyringKey,
+			meshKeyring{Keyring: seed.Keyring},
+		),
 		put(ctx, store.NewCollection[workload.RecoveryKey](st, "recovery", "recovery-key"), recoveryKey, seed.Recovery))
 }
 
@@ -95,7 +103,8 @@ func (o *leaderTerm) forgetOldKeys(ctx context.Context) (done bool) {
 	done = true
 	for _, r := range o.m.oldKeys.All() {
 		if n, ok := o.m.nodes.Get(r.Key); !ok || o.m.leases.Has(r.Key) && !n.Value.Lost() {
-			if err := o.m.oldKeys.Commit(ctx, o.term.Fence(), o.m.oldKeys.Collection.OpDelete(r.Key, r.Revision)); err != nil {
+			remove := o.m.oldKeys.Collection.OpDelete(r.Key, r.Revision)
+			if err := o.m.oldKeys.Commit(ctx, o.term.Fence(), remove); err != nil {
 				done = false
 			}
 		}
@@ -107,6 +116,7 @@ func (o *leaderTerm) forgetOldKeys(ctx context.Context) (done bool) {
 func (m *Master) oldKeysAlert(a workload.Alert) workload.Alert {
 	name := m.nodes.NameOf(a.Node)
 	a.Message = name + " is lost: it does not have the cluster's new keys"
-	a.Hint = "run `piccolo token create`, and run the command that it prints on " + name + " with --rekey; if the node is gone, run `piccolo node rm " + name + "`"
+	a.Hint = "run `piccolo token create`, and run the command that it prints on " + name + " with --rekey; " +
+		"if the node is gone, run `piccolo node rm " + name + "`"
 	return a
 }

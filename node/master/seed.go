@@ -145,11 +145,18 @@ func revive(ctx context.Context, st *store.Member, r Revival) (Revived, error) {
 }
 
 // classify adds a node of the restored store to out and returns the writes that it needs.
-func (out *Revived) classify(ctx context.Context, st *store.Member, nodes *store.Collection[topology.Node], old store.Record[topology.Node], r Revival) ([]store.Op, error) {
+func (out *Revived) classify(
+	ctx context.Context,
+	st *store.Member,
+	nodes *store.Collection[topology.Node],
+	old store.Record[topology.Node],
+	r Revival,
+) ([]store.Op, error) {
 	n := old.Value
 	switch {
 	case n.Role != topology.RoleMaster && n.Name == r.Node.Name && n.Status != topology.StatusTerminating:
-		return nil, fmt.Errorf("%w: the name %q belongs to a sub (%s, %s): choose a different name with --name", store.ErrExists, n.Name, n.ID, n.IP)
+		return nil, fmt.Errorf("%w: the name %q belongs to a sub (%s, %s): choose a different name with --name",
+			store.ErrExists, n.Name, n.ID, n.IP)
 	case n.Role != topology.RoleMaster:
 		if n.Status != topology.StatusPending && n.Status != topology.StatusTerminating {
 			out.Subs = append(out.Subs, n)
@@ -166,7 +173,8 @@ func (out *Revived) classify(ctx context.Context, st *store.Member, nodes *store
 			return nil, err
 		}
 		left, err := apps.OpsLeaveRestored(ctx, st, n, r.Now)
-		return slices.Concat(ops, left, []store.Op{nodes.OpDelete(n.ID, old.Revision), revoked.OpCreate(n.ID, gone)}), err
+		revoke := []store.Op{nodes.OpDelete(n.ID, old.Revision), revoked.OpCreate(n.ID, gone)}
+		return slices.Concat(ops, left, revoke), err
 	}
 	lost, err := unreachable(n, r.Now)
 	if err != nil {

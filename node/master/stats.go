@@ -89,9 +89,9 @@ func (l *runtimeStats) heartbeat(h workload.Heartbeat, at time.Time) {
 	})
 }
 
-// heard records a heartbeat that another master received the given time ago. It ignores outdated heartbeats, such as
-// those relayed by the node's previous master.
-func (l *runtimeStats) heard(h workload.Heartbeat, ago time.Duration, now time.Time) {
+// relayedHeartbeat records a heartbeat that another master received the given time ago. It ignores outdated heartbeats,
+// such as those relayed by the node's previous master.
+func (l *runtimeStats) relayedHeartbeat(h workload.Heartbeat, ago time.Duration, now time.Time) {
 	l.edit(h.Node, func(f *nodeStats) {
 		came := time.Now().Add(-ago)
 		if came.Add(leaseSlack).Before(f.came) {
@@ -171,8 +171,8 @@ type nodeLimits struct {
 	orders atomic.Uint32
 }
 
-// reserveReport is like reserve. A node that was asked to start or stop instances gets tokens back, because a rollout waits
-// for each of its reports. Other parts of a plan do not count, since a restart loop changes them.
+// reserveReport is like reserve. A node that was asked to start or stop instances gets tokens back, because a rollout
+// waits for each of its reports. Other parts of a plan do not count, since a restart loop changes them.
 func (n *nodeLimits) reserveReport(now time.Time, cost int, planned []workload.Instance) time.Duration {
 	wait := n.reports.reserve(now, cost)
 	if wait == 0 {
@@ -238,7 +238,8 @@ func (m *Master) Inquire(ctx context.Context, master string, q workload.Inquiry)
 		return &workload.StatsAnswer{Stats: stats}, nil
 	}
 	if !m.sessions.Ping(ctx, q.Node) {
-		return nil, fmt.Errorf("query node %s: %w, or not responding", topology.Shorten(q.Node), sessions.ErrNotAttached)
+		return nil, fmt.Errorf("query node %s: %w, or not responding",
+			topology.Shorten(q.Node), sessions.ErrNotAttached)
 	}
 	return nil, nil
 }

@@ -24,10 +24,15 @@ func (m *Master) OpenStream(ctx context.Context, node string, r workload.StreamR
 }
 
 // RelayStream opens a stream to a node attached to this master on behalf of another master.
-func (m *Master) RelayStream(ctx context.Context, master, node string, r workload.StreamRequest) (workload.Wire, error) {
+func (m *Master) RelayStream(
+	ctx context.Context,
+	master, node string,
+	r workload.StreamRequest,
+) (workload.Wire, error) {
 	if err := m.requireMaster(ctx, master); err != nil {
 		if errors.Is(err, auth.ErrDenied) { // it was demoted during a user's request, which another master can repeat
-			err = fmt.Errorf("%w through %s, which is no longer a master", topology.ErrNotConnected, m.nodes.NameOf(master))
+			err = fmt.Errorf("%w through %s, which is no longer a master",
+				topology.ErrNotConnected, m.nodes.NameOf(master))
 		}
 		return nil, fmt.Errorf("relay a stream to node %s: %w", topology.Shorten(node), err)
 	}
@@ -45,7 +50,8 @@ func (m *Master) AcceptStream(ctx context.Context, connection, node string, id u
 		return err
 	}
 	if !s.Accept(id, w) {
-		return fmt.Errorf("accept a stream from node %s: no pending request: %w", topology.Shorten(node), store.ErrNotFound)
+		return fmt.Errorf("accept a stream from node %s: no pending request: %w",
+			topology.Shorten(node), store.ErrNotFound)
 	}
 	return nil
 }

@@ -78,7 +78,8 @@ func (m *Master) checkAPIToken(ctx context.Context, token auth.Token) (auth.Prin
 // CreateToken stores a new join token.
 func (m *Master) CreateToken(ctx context.Context, r auth.JoinRecord) error {
 	if r.Limited() {
-		if err := topology.Understood(m.nodes.Masters(), 1, "single-use tokens and tokens for expected boards"); err != nil {
+		err := topology.Understood(m.nodes.Masters(), 1, "single-use tokens and tokens for expected boards")
+		if err != nil {
 			return err
 		}
 	}

@@ -42,7 +42,8 @@ const (
 
 // troubleKinds lists the alert kinds that updateTroubleAlerts clears when their cause is gone.
 var troubleKinds = []string{
-	nodeLost, appDown, updateFailed, masterMissing, backupOld, outdatedFile, certificateEnding, noCertificate, addressDown, restrictionLost,
+	nodeLost, appDown, updateFailed, masterMissing, backupOld, outdatedFile, certificateEnding, noCertificate,
+	addressDown, restrictionLost,
 }
 
 // watchTrouble maintains one alert for each current problem in the cluster.
@@ -55,17 +56,18 @@ func (o *leaderTerm) watchTrouble(ctx context.Context) error {
 // updateTroubleAlerts raises and clears alerts, and returns the delay until the next check.
 func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	m := o.m
-	standing := map[string]workload.Alert{}
+	activeAlerts := map[string]workload.Alert{}
 	for _, r := range m.alerts.All() {
 		if slices.Contains(troubleKinds, r.Value.Kind) || m.isFeatureAlert(r.Value) {
-			standing[r.Key] = r.Value
+			activeAlerts[r.Key] = r.Value
 		}
 	}
 	apps, instances := m.apps.Overview()
-	restarts, loops, quiet := o.restarts.observe(instances, standing, time.Now())
+	restarts, loops, quiet := o.restarts.observe(instances, activeAlerts, time.Now())
 	o.restarts = restarts
-	due, next := troubles(m.nodes.Values(), apps, instances, loops, standing, m.opts.Now())
-	lasting, soon := o.lasting(append(m.conditions(m.opts.Now()), outages(apps, instances, standing)...), standing, time.Now())
+	due, next := troubles(m.nodes.Values(), apps, instances, loops, activeAlerts, m.opts.Now())
+	conditions := append(m.conditions(m.opts.Now()), outages(apps, instances, activeAlerts)...)
+	lasting, soon := o.dueAlerts(conditions, activeAlerts, time.Now())
 	due = slices.Concat(due, lasting, failedUpdates(apps))
 	next = loop.Earlier(loop.Earlier(troubleEvery, quiet), loop.Earlier(next, soon))
 	for host, why := range m.apps.Certs.Uncertified() {
@@ -86,10 +88,10 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 		if a.Kind == nodeLost && m.oldKeys.Has(a.Node) {
 			a = m.oldKeysAlert(a)
 		}
-		delete(standing, a.ID)
+		delete(activeAlerts, a.ID)
 		done = m.raise(ctx, a) && done
 	}
-	for id := range standing {
+	for id := range activeAlerts {
 		done = m.clear(ctx, id) && done
 	}
 	if !done {
@@ -102,8 +104,14 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 const alertAgain = 10 * time.Second
 
 // troubles returns the alerts for lost nodes and failing apps, and the time until another may be due (0 for none).
-// loops holds the restart loop alerts by app. standing holds the active alerts, whose messages are preserved.
-func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []workload.InstanceStatus, loops, standing map[string]workload.Alert, now time.Time) (due []workload.Alert, next time.Duration) {
+// loops holds the restart loop alerts by app. The messages of activeAlerts are preserved.
+func troubles(
+	nodes []topology.Node,
+	apps []workload.AppStatus,
+	instances []workload.InstanceStatus,
+	loops, activeAlerts map[string]workload.Alert,
+	now time.Time,
+) (due []workload.Alert, next time.Duration) {
 	soon := func(since time.Time) {
 		next = loop.Earlier(next, since.Add(workload.TroublePatience).Sub(now))
 	}
@@ -129,34 +137,39 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 	maps.Copy(down, loops)
 	for _, i := range workload.Unwell(instances, now) {
 		_, alreadyDown := down[i.App]
-		_, appAlertActive := standing[alertID(appDown, i.App)]
-		_, outageReported := standing[outageID(i.App, i.Service)]
+		_, appAlertActive := activeAlerts[alertID(appDown, i.App)]
+		_, outageReported := activeAlerts[outageID(i.App, i.Service)]
 		// An instance that cannot be placed while a node is lost is covered by that node's alert.
 		coveredByNodeAlert := lost && i.Node == "" && !appAlertActive
 		if alreadyDown || outageReported || coveredByNodeAlert {
 			continue
 		}
 		s := outage[outageID(i.App, i.Service)]
+		slot := strings.TrimPrefix(i.SlotName(), i.App+"/")
 		down[i.App] = workload.Alert{
-			ID: alertID(appDown, i.App), Kind: appDown, App: i.App, Severity: workload.SeverityError,
-			Message:      cmp.Or(s.Down, "app "+i.App+" is not healthy: "+strings.TrimPrefix(i.SlotName(), i.App+"/")+" is "+string(i.State)),
-			MessageMarks: s.DownMarks, Hint: showHint(i.App),
+			ID:           alertID(appDown, i.App),
+			Kind:         appDown,
+			App:          i.App,
+			Severity:     workload.SeverityError,
+			Message:      cmp.Or(s.Down, "app "+i.App+" is not healthy: "+slot+" is "+string(i.State)),
+			MessageMarks: s.DownMarks,
+			Hint:         showHint(i.App),
 		}
 	}
 	for _, i := range instances {
 		id := alertID(appDown, i.App)
-		a, active := standing[id]
+		a, active := activeAlerts[id]
 		// An instance that keeps crashing does not count as healthy between crashes.
 		crashing := i.Failures > 0 && i.State != workload.StateStopped
 		switch {
 		case active && (crashing || down[i.App].ID != ""):
 			down[i.App] = a
-		case slices.Contains([]workload.InstanceState{workload.StateBackOff, workload.StateFailed, workload.StateUnhealthy}, i.State):
+		case i.State == workload.StateBackOff, i.State == workload.StateFailed, i.State == workload.StateUnhealthy:
 			soon(i.Since)
 		}
 	}
 	for _, app := range apps {
-		alert, active := standing[alertID(appDown, app.Name)]
+		alert, active := activeAlerts[alertID(appDown, app.Name)]
 		unready := func(s workload.ServiceStatus) bool { return lacksReadyInstance(app, s) }
 		if active && slices.ContainsFunc(app.Services, unready) {
 			down[app.Name] = alert
@@ -174,12 +187,19 @@ func failedUpdates(apps []workload.AppStatus) (due []workload.Alert) {
 	for _, a := range apps {
 		if len(a.LostRestrictions) > 0 && a.State != workload.AppStopped {
 			due = append(due, workload.Alert{
-				ID: alertID(restrictionLost, a.Name), Kind: restrictionLost, App: a.Name, Severity: workload.SeverityError,
-				Message: fmt.Sprintf("app %s was rolled back, so %s", a.Name, strings.Join(a.LostRestrictions, "; ")),
-				Hint:    "deploy a working revision with the restriction, or run `piccolo app stop " + a.Name + "`",
+				ID:       alertID(restrictionLost, a.Name),
+				Kind:     restrictionLost,
+				App:      a.Name,
+				Severity: workload.SeverityError,
+				Message:  fmt.Sprintf("app %s was rolled back, so %s", a.Name, strings.Join(a.LostRestrictions, "; ")),
+				Hint:     "deploy a working revision with the restriction, or run `piccolo app stop " + a.Name + "`",
 			})
 		}
-		if what := map[workload.AppState]string{workload.AppRolledBack: "was rolled back", workload.AppPaused: "is paused"}[a.State]; what != "" {
+		failures := map[workload.AppState]string{
+			workload.AppRolledBack: "was rolled back",
+			workload.AppPaused:     "is paused",
+		}
+		if what := failures[a.State]; what != "" {
 			message := fmt.Sprintf("the update of app %s to revision %d %s", a.Name, a.Revision, what)
 			if a.RestartFailed() {
 				message = "the restart of app " + a.Name + " failed"
@@ -202,7 +222,11 @@ type condition struct {
 // conditions returns the conditions that currently hold.
 func (m *Master) conditions(now time.Time) []condition {
 	config, _ := m.config()
-	out := slices.Concat(missingMasters(m.nodes.Masters(), config), unheldAddresses(m.apps.Addresses.Addresses()), m.featureConditions())
+	out := slices.Concat(
+		missingMasters(m.nodes.Masters(), config),
+		unheldAddresses(m.apps.Addresses.Addresses()),
+		m.featureConditions(),
+	)
 	newest := m.snapshot.Load()
 	if len(m.backupHolders()) > 0 && m.recovery.Has(recoveryKey) {
 		out = append(out, oldBackups(m.Held(), newest, now)...)
@@ -211,14 +235,18 @@ func (m *Master) conditions(now time.Time) []condition {
 		out = append(out, condition{Alert: workload.Alert{
 			ID: alertID(outdatedFile, app), Kind: outdatedFile, App: app, Severity: workload.SeverityWarning,
 			Message: "app " + app + " uses the replaced content of " + strings.Join(files, ", "),
-			Hint:    "its next deploy uses the current content; store the right one with `piccolo secret create` or `piccolo config create`",
+			Hint: "its next deploy uses the current content; " +
+				"store the right one with `piccolo secret create` or `piccolo config create`",
 		}, delay: workload.TroublePatience})
 	}
 	for host, until := range m.apps.Expiries() {
 		if until.Sub(now) < certificateNotice {
 			out = append(out, condition{Alert: workload.Alert{
-				ID: alertID(certificateEnding, host), Kind: certificateEnding, Severity: workload.SeverityWarning,
-				Message: "the certificate for " + host + " expires on " + until.UTC().Format(time.DateOnly), Hint: "store a new certificate in its secret with `piccolo secret create`",
+				ID:       alertID(certificateEnding, host),
+				Kind:     certificateEnding,
+				Severity: workload.SeverityWarning,
+				Message:  "the certificate for " + host + " expires on " + until.UTC().Format(time.DateOnly),
+				Hint:     "store a new certificate in its secret with `piccolo secret create`",
 			}})
 		}
 	}
@@ -236,8 +264,11 @@ func missingMasters(masters []topology.Node, config topology.Config) []condition
 		return nil
 	}
 	return []condition{{workload.Alert{
-		ID: masterMissing, Kind: masterMissing, Severity: workload.SeverityWarning,
-		Message: fmt.Sprintf("the cluster has %d of its %d masters", there, wanted), Hint: "run `piccolo status` to see the effect of another failure and what to do",
+		ID:       masterMissing,
+		Kind:     masterMissing,
+		Severity: workload.SeverityWarning,
+		Message:  fmt.Sprintf("the cluster has %d of its %d masters", there, wanted),
+		Hint:     "run `piccolo status` to see the effect of another failure and what to do",
 	}, workload.TroublePatience}}
 }
 
@@ -252,7 +283,8 @@ func unheldAddresses(addresses []workload.ClusterAddress) (out []condition) {
 		hint := "check that no other machine uses it, and that its nodes are connected: " + strings.Join(a.Nodes, ", ")
 		if len(a.Nodes) == 0 {
 			why = ": no node is in its subnet"
-			hint = "if the subnet has changed, run `piccolo address rm " + address + "` and add an address of the new one"
+			hint = "if the subnet has changed, " +
+				"run `piccolo address rm " + address + "` and add an address of the new one"
 		}
 		out = append(out, condition{Alert: workload.Alert{
 			ID:       alertID(addressDown, address),
@@ -274,18 +306,25 @@ func oldBackups(held []workload.HeldBackup, newest *Snapshot, now time.Time) []c
 		return nil
 	}
 	return []condition{{workload.Alert{
-		ID: backupOld, Kind: backupOld, Severity: workload.SeverityWarning,
-		Message: "no sub holds a backup from the last two days", Hint: "run `piccolo backup ls` to list the backups, or `piccolo backup save` to create one",
+		ID:       backupOld,
+		Kind:     backupOld,
+		Severity: workload.SeverityWarning,
+		Message:  "no sub holds a backup from the last two days",
+		Hint:     "run `piccolo backup ls` to list the backups, or `piccolo backup save` to create one",
 	}, backupTimeout}}
 }
 
-// lasting returns the alerts of the conditions that have lasted long enough or are already active, and the time until
+// dueAlerts returns the alerts of the conditions that have lasted long enough or are already active, and the time until
 // the next one is due (0 for none).
-func (o *leaderTerm) lasting(conditions []condition, standing map[string]workload.Alert, now time.Time) (due []workload.Alert, next time.Duration) {
+func (o *leaderTerm) dueAlerts(
+	conditions []condition,
+	activeAlerts map[string]workload.Alert,
+	now time.Time,
+) (due []workload.Alert, next time.Duration) {
 	seen := map[string]time.Time{}
 	for _, c := range conditions {
 		seen[c.ID] = cmp.Or(o.seen[c.ID], now)
-		if left := c.delay - now.Sub(seen[c.ID]); left > 0 && standing[c.ID].ID == "" {
+		if left := c.delay - now.Sub(seen[c.ID]); left > 0 && activeAlerts[c.ID].ID == "" {
 			next = loop.Earlier(next, left)
 		} else {
 			due = append(due, c.Alert)

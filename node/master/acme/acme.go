@@ -35,7 +35,8 @@ type Options struct {
 // Certificate orders a certificate for host and returns the chain and its new key in PEM format.
 func Certificate(ctx context.Context, host string, o Options) ([]byte, error) {
 	client := &acme.Client{Key: o.Account, DirectoryURL: o.Directory, HTTPClient: o.Client, UserAgent: "piccolo"}
-	if _, err := client.Register(ctx, &acme.Account{}, acme.AcceptTOS); err != nil && !errors.Is(err, acme.ErrAccountAlreadyExists) {
+	_, err := client.Register(ctx, &acme.Account{}, acme.AcceptTOS)
+	if err != nil && !errors.Is(err, acme.ErrAccountAlreadyExists) {
 		return nil, fmt.Errorf("register with %s: %w", o.Directory, err)
 	}
 	order, err := client.AuthorizeOrder(ctx, acme.DomainIDs(host))

@@ -67,7 +67,13 @@ func (p cloudflare) set(ctx context.Context, zone, name, value string) error {
 	if value == "" {
 		return nil
 	}
-	record := map[string]any{"type": "TXT", "name": name, "content": `"` + value + `"`, "ttl": recordTTL, "comment": cloudflareComment}
+	record := map[string]any{
+		"type":    "TXT",
+		"name":    name,
+		"content": `"` + value + `"`,
+		"ttl":     recordTTL,
+		"comment": cloudflareComment,
+	}
 	body, _ := json.Marshal(record) // cannot fail
 	return p.call(ctx, http.MethodPost, records, body, nil)
 }
@@ -83,7 +89,8 @@ func (p cloudflare) zone(ctx context.Context, name string) (cloudflareZone, erro
 		return cloudflareZone{}, err
 	}
 	if len(found) == 0 {
-		return cloudflareZone{}, errors.New("the token has no such zone at Cloudflare: check the name, and " + cloudflareAdvice)
+		return cloudflareZone{}, errors.New(
+			"the token has no such zone at Cloudflare: check the name, and " + cloudflareAdvice)
 	}
 	return found[0], nil
 }

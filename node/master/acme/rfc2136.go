@@ -19,15 +19,20 @@ type rfc2136 struct{ server, algorithm, name, key string }
 
 // newRFC2136 accepts a key as `nsupdate -y` takes it, which Knot's keymgr also prints, or a key file of BIND.
 func newRFC2136(server, secret string) (provider, error) {
-	const algorithm = `(hmac-sha(?:1|224|256|384|512))`
+	const (
+		algorithm   = `(hmac-sha(?:1|224|256|384|512))`
+		nsupdateKey = `(?i)` + algorithm + `:([\w.-]+):(\S+)`
+		bindKeyFile = `(?i)key\s+"?([\w.-]+)"?\s*\{\s*algorithm\s+` + algorithm + `;\s*secret\s+"(\S+)"`
+	)
 	p := rfc2136{server: server}
-	if m := regexp.MustCompile(`(?i)` + algorithm + `:([\w.-]+):(\S+)`).FindStringSubmatch(secret); m != nil {
+	if m := regexp.MustCompile(nsupdateKey).FindStringSubmatch(secret); m != nil {
 		p.algorithm, p.name, p.key = m[1], m[2], m[3]
-	} else if m := regexp.MustCompile(`(?i)key\s+"?([\w.-]+)"?\s*\{\s*algorithm\s+` + algorithm + `;\s*secret\s+"(\S+)"`).FindStringSubmatch(secret); m != nil {
+	} else if m := regexp.MustCompile(bindKeyFile).FindStringSubmatch(secret); m != nil {
 		p.algorithm, p.name, p.key = m[2], m[1], m[3]
 	}
 	if key, err := base64.StdEncoding.DecodeString(p.key); err != nil || len(key) == 0 {
-		return nil, errors.New("the secret must be a TSIG key such as hmac-sha256:NAME:BASE64, or the output of tsig-keygen")
+		return nil, errors.New(
+			"the secret must be a TSIG key such as hmac-sha256:NAME:BASE64, or the output of tsig-keygen")
 	}
 	p.algorithm = dns.CanonicalName(p.algorithm)
 	p.name = dns.CanonicalName(p.name)
@@ -41,7 +46,8 @@ func (p rfc2136) check(ctx context.Context, zone string) error {
 }
 
 func (p rfc2136) set(ctx context.Context, zone, name, value string) error {
-	record := []dns.RR{&dns.TXT{Hdr: dns.RR_Header{Name: name + ".", Rrtype: dns.TypeTXT, Ttl: recordTTL}, Txt: []string{value}}}
+	header := dns.RR_Header{Name: name + ".", Rrtype: dns.TypeTXT, Ttl: recordTTL}
+	record := []dns.RR{&dns.TXT{Hdr: header, Txt: []string{value}}}
 	update := new(dns.Msg).SetUpdate(zone + ".")
 	update.RemoveRRset(record)
 	if value != "" {
@@ -66,7 +72,8 @@ func (p rfc2136) nameServers(ctx context.Context, zone string) (servers []string
 
 func (p rfc2136) send(ctx context.Context, m *dns.Msg) (*dns.Msg, error) {
 	client := dns.Client{Net: "tcp", Timeout: providerTime, TsigSecret: map[string]string{p.name: p.key}}
-	answer, _, err := client.ExchangeContext(ctx, m.SetTsig(p.name, p.algorithm, clockSkew, time.Now().Unix()), p.server)
+	signed := m.SetTsig(p.name, p.algorithm, clockSkew, time.Now().Unix())
+	answer, _, err := client.ExchangeContext(ctx, signed, p.server)
 	if answer == nil || answer.Rcode == dns.RcodeSuccess {
 		if err != nil {
 			return nil, fmt.Errorf("no valid answer from DNS server %s: %w", p.server, err)

@@ -103,12 +103,15 @@ func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 		return nil, err
 	}
 	if n := len(m.addresses.All()); n >= maxAddresses {
-		return nil, records.Refusef("remove an unused address with `piccolo address rm`", "%w: the limit of %d addresses is reached", topology.ErrClusterFull, n)
+		return nil, records.Refusef("remove an unused address with `piccolo address rm`",
+			"%w: the limit of %d addresses is reached",
+			topology.ErrClusterFull, n)
 	}
 	var lans []string
 	for _, n := range m.opts.Nodes.Values() {
 		if n.IP == a.String() {
-			return nil, records.Refusef("choose an unused address", "%w", topology.Invalidf("%s is the address of node %s", a, n.Name))
+			return nil, records.Refusef("choose an unused address",
+				"%w", topology.Invalidf("%s is the address of node %s", a, n.Name))
 		}
 		report, _ := m.opts.Reports.Get(n.ID)
 		lans = append(lans, report.Value.LANs...)
@@ -117,11 +120,13 @@ func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 	lans = slices.Compact(lans)
 	near := m.onLAN(a)
 	if len(near) == 0 {
-		return nil, records.Refusef("choose an unused address in "+cmp.Or(strings.Join(lans, ", "), "a node's LAN"), "%w", topology.Invalidf("%s is outside every node's LAN", a))
+		hint := "choose an unused address in " + cmp.Or(strings.Join(lans, ", "), "a node's LAN")
+		return nil, records.Refusef(hint, "%w", topology.Invalidf("%s is outside every node's LAN", a))
 	}
 	for _, text := range lans {
 		if p, err := netip.ParsePrefix(text); err == nil && p.Contains(a) && (a == p.Addr() || !p.Contains(a.Next())) {
-			return nil, records.Refusef("choose a different address", "%w", topology.Invalidf("%s is not a host address in %s", a, p))
+			return nil, records.Refusef("choose a different address",
+				"%w", topology.Invalidf("%s is not a host address in %s", a, p))
 		}
 	}
 	return near, nil
@@ -132,7 +137,8 @@ func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 func (m *Manager) PutAddress(ctx context.Context, a netip.Addr, follows, by string) error {
 	if follows != "" {
 		if app, service, _ := strings.Cut(follows, "/"); !m.opts.HasService(app, service) {
-			return records.Refusef("specify APP/SERVICE of a deployed app; run `piccolo ps` to list them", "%w", topology.Invalidf("service %q not found", topology.Shorten(follows)))
+			return records.Refusef("specify APP/SERVICE of a deployed app; run `piccolo ps` to list them",
+				"%w", topology.Invalidf("service %q not found", topology.Shorten(follows)))
 		}
 		if err := topology.Understood(m.opts.Nodes.Masters(), 2, "an address that follows a service"); err != nil {
 			return err
@@ -247,7 +253,10 @@ func followed(service string, plan []workload.Instance, reported []workload.Inst
 		}
 		planned = true
 		serves = serves || slices.ContainsFunc(reported, func(s workload.InstanceStatus) bool {
-			return s.ID == i.ID && (s.State == workload.StateHealthy || s.State == workload.StateRunning && !s.Checked(nil))
+			if s.ID != i.ID {
+				return false
+			}
+			return s.State == workload.StateHealthy || s.State == workload.StateRunning && !s.Checked(nil)
 		})
 	}
 	return planned, serves
@@ -264,7 +273,8 @@ func RouteDNS(n *workload.ClusterNetwork, apps []workload.App) {
 	ports := map[string][]workload.PublishedPort{}
 	for _, app := range apps {
 		for _, s := range app.Services {
-			ports[app.Name+"/"+s.Name] = slices.DeleteFunc(slices.Clone(s.Spec.Ports), func(p workload.PublishedPort) bool { return !isDNS(p) })
+			notDNS := func(p workload.PublishedPort) bool { return !isDNS(p) }
+			ports[app.Name+"/"+s.Name] = slices.DeleteFunc(slices.Clone(s.Spec.Ports), notDNS)
 		}
 	}
 	for i := range n.Services {

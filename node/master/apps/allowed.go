@@ -16,13 +16,24 @@ import (
 // allowed rejects an app that the nodes do not support or that conflicts with other apps on the cluster network. It
 // runs before anything is changed.
 func (m *Manager) allowed(app workload.App) error {
-	return firstError(app, m.plannable, m.siteKnown, m.portsFree, m.checkHostRouting, m.hostsFree, m.checkNetworkCapacity, checkEgress, m.checkSecretEnv)
+	return firstError(
+		app,
+		m.plannable,
+		m.siteKnown,
+		m.portsFree,
+		m.checkHostRouting,
+		m.hostsFree,
+		m.checkNetworkCapacity,
+		checkEgress,
+		m.checkSecretEnv,
+	)
 }
 
 // checkSecretEnv rejects a variable that cannot hold its secret. A rollback restores versions that were checked before.
 func (m *Manager) checkSecretEnv(app workload.App) error {
 	for _, r := range m.secrets.All() {
-		if err := app.CheckSecretEnv(r.Key, r.Value.Content); err != nil && app.FileVersions[workload.FileRef(workload.KindSecret, r.Key)] == "" {
+		err := app.CheckSecretEnv(r.Key, r.Value.Content)
+		if err != nil && app.FileVersions[workload.FileRef(workload.KindSecret, r.Key)] == "" {
 			return err
 		}
 	}
@@ -41,12 +52,13 @@ func firstError(app workload.App, checks ...func(workload.App) error) error {
 
 // staysWithVolumes rejects placement rules that exclude the node that holds a service's data.
 func (m *Manager) staysWithVolumes(app workload.App) error {
-	before, err := m.standing(app.Name)
+	before, err := m.currentRevision(app.Name)
 	changed := func(s workload.Service) bool {
 		old := before.Service(s.Name)
 		return old != nil && (old.Spec.Platform != s.Spec.Platform || !sameJSON(old.Placement, s.Placement))
 	}
-	if err != nil || !slices.ContainsFunc(app.Services, changed) { // err means a new app, or an unreadable revision that this one replaces
+	// An error means a new app, or an unreadable revision that this one replaces.
+	if err != nil || !slices.ContainsFunc(app.Services, changed) {
 		return nil
 	}
 	s, _, err := m.changeApp(app, nil)
@@ -66,8 +78,13 @@ func (m *Manager) siteKnown(app workload.App) error {
 	sites := topology.Sites(m.opts.Nodes.Values())
 	for _, s := range app.Services {
 		site := s.Placement.Site()
-		if site != "" && !slices.ContainsFunc(sites, func(known string) bool { return strings.EqualFold(known, site) }) {
-			return records.Refusef("run `piccolo node set BOARD --site "+site+"` to add a node to the site", "%w", topology.Invalidf("%s requires site %s, which has no nodes: the sites are %s", s.Name, site, strings.Join(sites, ", ")))
+		isSite := func(known string) bool { return strings.EqualFold(known, site) }
+		if site != "" && !slices.ContainsFunc(sites, isSite) {
+			cause := topology.Invalidf("%s requires site %s, which has no nodes: the sites are %s",
+				s.Name, site,
+				strings.Join(sites, ", "))
+			return records.Refusef("run `piccolo node set BOARD --site "+site+"` to add a node to the site",
+				"%w", cause)
 		}
 	}
 	return nil
@@ -79,12 +96,15 @@ func (m *Manager) portsFree(app workload.App) error {
 	for i, s := range app.Services {
 		for _, p := range s.Spec.Ports {
 			if own := m.ownPort(p); own != "" && s.Spec.Everywhere(p) {
-				return records.Refusef(another, "%w: %s uses %s, which %s publishes", topology.ErrPortTaken, own, p, s.Name)
+				return records.Refusef(another, "%w: %s uses %s, which %s publishes",
+					topology.ErrPortTaken, own, p, s.Name)
 			}
 		}
 		for _, o := range app.Services[i+1:] {
 			if p, both := s.Spec.Collides(o.Spec); both {
-				return records.Refusef(another+" in one of them", "%w: %s and %s both publish %s, but the nodes can forward it to only one service", topology.ErrPortTaken, s.Name, o.Name, p)
+				return records.Refusef(another+" in one of them",
+					"%w: %s and %s both publish %s, but the nodes can forward it to only one service",
+					topology.ErrPortTaken, s.Name, o.Name, p)
 			}
 		}
 	}
@@ -94,9 +114,11 @@ func (m *Manager) portsFree(app workload.App) error {
 				if p, both := s.Spec.Collides(o.Spec); both {
 					hint := fmt.Sprintf("%s, or run `piccolo app stop %s`", another, other.Name)
 					if s.Name == o.Name && !m.apps.Has(app.Name) {
-						hint += "; if this is that app in a renamed folder, deploy with `-p " + other.Name + "` to keep its data"
+						hint += "; if this is that app in a renamed folder, " +
+							"deploy with `-p " + other.Name + "` to keep its data"
 					}
-					return records.Refusef(hint, "%w: %s is used by service %s of app %s", topology.ErrPortTaken, p, o.Name, other.Name)
+					return records.Refusef(hint, "%w: %s is used by service %s of app %s",
+						topology.ErrPortTaken, p, o.Name, other.Name)
 				}
 			}
 		}
@@ -150,7 +172,8 @@ func (m *Manager) checkNetworkCapacity(app workload.App) error {
 		return nil
 	}
 	if _, err := m.networkRange(); err != nil {
-		return records.Refusef("set an unused range, such as network: 10.9.0.0/16, in /etc/piccolo/config.yaml on each master and restart piccolo", "%w", err)
+		return records.Refusef("set an unused range, such as network: 10.9.0.0/16, "+
+			"in /etc/piccolo/config.yaml on each master and restart piccolo", "%w", err)
 	}
 	all := []workload.App{app}
 	for _, r := range m.apps.All() {
@@ -162,15 +185,20 @@ func (m *Manager) checkNetworkCapacity(app workload.App) error {
 	spread := "put its services on several networks, or add a node"
 	old, outdated := errors.AsType[*topology.OutdatedError](m.overflowUnderstood())
 	if outdated {
-		remove, spread = old.Hint(), old.Hint()
+		remove = old.Hint()
+		spread = old.Hint()
 	}
 	mostNetworks, mostContainers := topology.NetworkLimits(!outdated)
 	networks, services := addressing.Keys(all)
 	if n := len(networks); n > mostNetworks {
-		return records.Refusef(remove, "%w: too many app networks (%d): the limit is %d", topology.ErrClusterFull, n, mostNetworks)
+		return records.Refusef(remove, "%w: too many app networks (%d): the limit is %d",
+			topology.ErrClusterFull, n, mostNetworks)
 	}
-	if n, most := len(services), topology.MaxService-topology.FirstService+1; n > most {
-		return records.Refusef("remove an unused app with `piccolo app rm`", "%w: too many services on the cluster network (%d): the limit is %d", topology.ErrClusterFull, n, most)
+	const mostServices = topology.MaxService - topology.FirstService + 1
+	if n := len(services); n > mostServices {
+		return records.Refusef("remove an unused app with `piccolo app rm`",
+			"%w: too many services on the cluster network (%d): the limit is %d",
+			topology.ErrClusterFull, n, mostServices)
 	}
 	boards := len(slices.DeleteFunc(m.opts.Nodes.Values(), func(n topology.Node) bool {
 		return n.Status == topology.StatusPending || n.Status == topology.StatusTerminating
@@ -180,7 +208,8 @@ func (m *Manager) checkNetworkCapacity(app workload.App) error {
 			continue
 		}
 		if n := addressing.Containers(all, name, boards); n > boards*mostContainers {
-			return records.Refusef(spread, "%w: network %s would have %d containers: the limit is %d per node", topology.ErrClusterFull, name, n, mostContainers)
+			return records.Refusef(spread, "%w: network %s would have %d containers: the limit is %d per node",
+				topology.ErrClusterFull, name, n, mostContainers)
 		}
 	}
 	return nil
@@ -194,7 +223,8 @@ func (m *Manager) hostsFree(app workload.App) error {
 	for _, other := range m.runningBeside(app.Name) {
 		for _, host := range app.Hosts() {
 			if slices.Contains(other.Hosts(), host) {
-				return records.Refusef(fmt.Sprintf("use a different hostname, or run `piccolo app stop %s`", other.Name), "%w: %s belongs to app %s", topology.ErrHostTaken, host, other.Name)
+				hint := fmt.Sprintf("use a different hostname, or run `piccolo app stop %s`", other.Name)
+				return records.Refusef(hint, "%w: %s belongs to app %s", topology.ErrHostTaken, host, other.Name)
 			}
 		}
 		if err := cmp.Or(webPortFree(app, other), webPortFree(other, app)); err != nil {
@@ -208,7 +238,9 @@ func (m *Manager) hostsFree(app workload.App) error {
 func (m *Manager) checkHostRouting(app workload.App) error {
 	for _, n := range m.opts.Nodes.Values() { // masters also authenticate with their node names
 		if slices.Contains(app.Hosts(), n.Name) {
-			return records.Refusef("use a longer name, such as shop.example.org", "%w: %s is the name of a node", topology.ErrHostTaken, n.Name)
+			return records.Refusef("use a longer name, such as shop.example.org",
+				"%w: %s is the name of a node",
+				topology.ErrHostTaken, n.Name)
 		}
 	}
 	_, reached := addressing.Keys([]workload.App{app})
@@ -231,25 +263,32 @@ func (m *Manager) checkHostRouting(app workload.App) error {
 		case reachable:
 			continue
 		}
-		return records.Refusef("also attach the service to a network without a subnet or driver, or publish a port instead", "%w", topology.Invalidf("cannot route host %s: the networks of %s are local to one node", s.Web.Host, s.Name))
+		hint := "also attach the service to a network without a subnet or driver, or publish a port instead"
+		cause := topology.Invalidf("cannot route host %s: the networks of %s are local to one node", s.Web.Host, s.Name)
+		return records.Refusef(hint, "%w", cause)
 	}
 	return nil
 }
 
-// websitesAccept rejects secret content that is not valid as the certificate or the users of the app's websites that use
-// the secret.
+// websitesAccept rejects secret content that is not valid as the certificate or the users of the app's websites that
+// use the secret.
 func (m *Manager) websitesAccept(app workload.App, secret string, content []byte) error {
 	for _, s := range app.Services {
 		if s.Web != nil && s.Web.Access.BasicAuth == secret {
 			if _, err := workload.ParseWebLogins(content); err != nil {
-				return records.Refusef("write one USER:PASSWORD on each line, or use the output of `htpasswd -nB USER`", "%w", topology.Invalidf("secret %s is not valid for basic_auth of %s: %w", secret, s.Web.Host, err))
+				hint := "write one USER:PASSWORD on each line, or use the output of `htpasswd -nB USER`"
+				cause := topology.Invalidf("secret %s is not valid for basic_auth of %s: %w", secret, s.Web.Host, err)
+				return records.Refusef(hint, "%w", cause)
 			}
 		}
 		if s.Web == nil || s.Web.Secret != secret {
 			continue
 		}
 		if err := workload.CheckCertificate(content, s.Web.Host, m.opts.Now()); err != nil {
-			return records.Refusef("run `cat fullchain.pem privkey.pem | piccolo secret create "+secret+" -` to store a certificate from an ACME client", "%w", topology.Invalidf("secret %s is not a valid certificate for %s: %w", secret, s.Web.Host, err))
+			hint := "run `cat fullchain.pem privkey.pem | piccolo secret create " + secret + " -` " +
+				"to store a certificate from an ACME client"
+			cause := topology.Invalidf("secret %s is not a valid certificate for %s: %w", secret, s.Web.Host, err)
+			return records.Refusef(hint, "%w", cause)
 		}
 	}
 	return nil
@@ -270,7 +309,8 @@ func webPortFree(publishes, has workload.App) error {
 			if publishes.Name == has.Name {
 				hint = "remove the port: the hostname is sufficient"
 			}
-			return records.Refusef(hint, "%w: %s of app %s publishes %s, on which every node serves host %s of app %s", topology.ErrPortTaken, s.Name, publishes.Name, p, hosts[0], has.Name)
+			return records.Refusef(hint, "%w: %s of app %s publishes %s, on which every node serves host %s of app %s",
+				topology.ErrPortTaken, s.Name, publishes.Name, p, hosts[0], has.Name)
 		}
 	}
 	return nil

@@ -29,15 +29,16 @@ func (m *Manager) App(name string) (workload.AppRecord, workload.App, error) {
 	}
 	a, ok := m.revisions.Get(revisionKey(name, r.Value.Revision))
 	if !ok {
-		return r.Value, a.Value, fmt.Errorf("app %s: cannot read revision %d: redeploy it with `piccolo deploy`", name, r.Value.Revision)
+		return r.Value, a.Value, fmt.Errorf("app %s: cannot read revision %d: redeploy it with `piccolo deploy`",
+			name, r.Value.Revision)
 	}
 	record := r.Value
 	record.Turns = maps.Clone(record.Turns)
 	return record, a.Value.Clone(), nil
 }
 
-// standing returns a copy of an app's desired revision, or of the revision it was rolled back to.
-func (m *Manager) standing(name string) (workload.App, error) {
+// currentRevision returns a copy of an app's desired revision, or of the revision it was rolled back to.
+func (m *Manager) currentRevision(name string) (workload.App, error) {
 	record, app, err := m.App(name)
 	if rollout, _ := m.rollouts.Get(name); err == nil && rollout.Value.WentBack(record) {
 		if good, ok := m.revisions.Get(revisionKey(name, rollout.Value.Good)); ok {
@@ -80,7 +81,8 @@ func (m *Manager) PutApp(ctx context.Context, app workload.App, c Change) (workl
 	original := app.Original
 	app.Original = ""
 	c.project = app.Project
-	app.Project, app.ProjectID = nil, ""
+	app.Project = nil
+	app.ProjectID = ""
 	out, changed, err := m.putApp(ctx, app.Name, c, c.From == nil, func() (workload.App, error) {
 		record, _ := m.apps.Get(app.Name)
 		if err := record.Value.Expect(app.Revision); c.Source == nil && err != nil {
@@ -97,9 +99,14 @@ func (m *Manager) PutApp(ctx context.Context, app workload.App, c Change) (workl
 // ReviseApp creates a revision by applying edit to the app's desired revision, or to the one it was rolled back to.
 // Everything else, including the images, is unchanged, and a stopped app stays stopped. After a write conflict, edit is
 // called again with the newest revision.
-func (m *Manager) ReviseApp(ctx context.Context, name string, c Change, edit func(*workload.App) error) (workload.App, bool, error) {
+func (m *Manager) ReviseApp(
+	ctx context.Context,
+	name string,
+	c Change,
+	edit func(*workload.App) error,
+) (workload.App, bool, error) {
 	return m.putApp(ctx, name, c, false, func() (workload.App, error) {
-		app, err := m.standing(name)
+		app, err := m.currentRevision(name)
 		if err == nil {
 			err = edit(&app)
 		}
@@ -108,7 +115,13 @@ func (m *Manager) ReviseApp(ctx context.Context, name string, c Change, edit fun
 }
 
 // putApp calls wanted once per attempt. If start is true, it starts a stopped app.
-func (m *Manager) putApp(ctx context.Context, name string, c Change, start bool, wanted func() (workload.App, error)) (out workload.App, changed bool, err error) {
+func (m *Manager) putApp(
+	ctx context.Context,
+	name string,
+	c Change,
+	start bool,
+	wanted func() (workload.App, error),
+) (out workload.App, changed bool, err error) {
 	err = loop.Retry(func() error {
 		with, err := c.ops(ctx)
 		if err != nil {
@@ -120,12 +133,20 @@ func (m *Manager) putApp(ctx context.Context, name string, c Change, start bool,
 	return out, changed, err
 }
 
-func (m *Manager) tryPutApp(ctx context.Context, name string, c Change, with []store.Op, start bool, wanted func() (workload.App, error)) (workload.App, bool, error) {
+func (m *Manager) tryPutApp(
+	ctx context.Context,
+	name string,
+	c Change,
+	with []store.Op,
+	start bool,
+	wanted func() (workload.App, error),
+) (workload.App, bool, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return workload.App{Name: name}, false, err
 	}
-	others := min(m.apps.Seen(), m.revisions.Seen()) // the ports of an app whose revision is not mirrored yet would be missed
-	record, exists := m.apps.Get(name)               // read before wanted runs, so that any later change is a conflict
+	// Both mirrors count: the ports of an app whose revision is not mirrored yet would be missed.
+	others := min(m.apps.Seen(), m.revisions.Seen())
+	record, exists := m.apps.Get(name) // read before wanted runs, so that any later change is a conflict
 	moves, images, err := m.moveTags(c.Tags, m.images.All())
 	if err != nil {
 		return workload.App{Name: name}, false, err
@@ -150,18 +171,25 @@ func (m *Manager) tryPutApp(ctx context.Context, name string, c Change, with []s
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
 	rollout, _ := m.rollouts.Get(app.Name)
-	next := workload.AppRecord{Name: app.Name, Generation: record.Value.Generation + 1, Stopped: record.Value.Stopped && !start}
+	next := workload.AppRecord{
+		Name:       app.Name,
+		Generation: record.Value.Generation + 1,
+		Stopped:    record.Value.Stopped && !start,
+	}
 	if next.Source, err = c.nextSource(record.Value.Source, start); err != nil {
 		return app, false, err
 	}
 	if exists {
-		next.Turns, next.Revision = m.nextTurns(record.Value, rollout.Value, app), record.Value.Revision
-		next.Replicas, next.FirstRevision = m.keptReplicas(record.Value, app), record.Value.FirstRevision
+		next.Turns = m.nextTurns(record.Value, rollout.Value, app)
+		next.Revision = record.Value.Revision
+		next.Replicas = m.keptReplicas(record.Value, app)
+		next.FirstRevision = record.Value.FirstRevision
 	} else {
 		next.Revision, next.FirstRevision = m.firstRevision(app.Name)
 	}
 	if !start {
-		next.StoppedServices = slices.DeleteFunc(slices.Clone(record.Value.StoppedServices), func(s string) bool { return app.Service(s) == nil })
+		removed := func(s string) bool { return app.Service(s) == nil }
+		next.StoppedServices = slices.DeleteFunc(slices.Clone(record.Value.StoppedServices), removed)
 	}
 	c.applySelection(record.Value, &next, app)
 	newProject, err := m.storeProject(ctx, &app, c, record.Revision)
@@ -170,10 +198,12 @@ func (m *Manager) tryPutApp(ctx context.Context, name string, c Change, with []s
 	}
 	// An app that stays stopped does not retry a failed rollout, but may request the rolled-back revision again.
 	again := rollout.Value.WentBack(record.Value) || rollout.Value.Failed(record.Value) && !next.Stopped
-	if i := slices.IndexFunc(old, func(a workload.App) bool { return exists && a.Revision == next.Revision }); i >= 0 && sameApp(old[i], app) && !again {
+	isCurrent := func(a workload.App) bool { return exists && a.Revision == next.Revision }
+	if i := slices.IndexFunc(old, isCurrent); i >= 0 && sameApp(old[i], app) && !again {
 		changed := c.changesRecord(record.Value, next)
 		if !changed {
-			next, with = record.Value, nil
+			next = record.Value
+			with = nil
 		}
 		if len(newProject) > 0 {
 			err = m.replaceProject(ctx, record, next, app.ProjectID, append(with, newProject...))
@@ -185,7 +215,10 @@ func (m *Manager) tryPutApp(ctx context.Context, name string, c Change, with []s
 	if len(old) > 0 {
 		next.Revision = max(next.Revision, old[0].Revision) + 1
 	}
-	app.Revision, app.CreatedAt, app.By, app.Reason = next.Revision, m.opts.Now().UTC(), c.By, c.Reason
+	app.Revision = next.Revision
+	app.CreatedAt = m.opts.Now().UTC()
+	app.By = c.By
+	app.Reason = c.Reason
 	app.ReasonCode = c.Code
 	ops := append(with, m.revisions.Collection.OpCreate(revisionKey(app.Name, app.Revision), app))
 	if app.OnCluster() { // another app may have taken what was free
@@ -194,12 +227,18 @@ func (m *Manager) tryPutApp(ctx context.Context, name string, c Change, with []s
 	ops = append(ops, m.apps.OpPut(app.Name, record.Revision, next))
 	ops = slices.Concat(ops, newProject, m.deleteRevisions(ctx, app, m.outdated(app, old)...), moves)
 	checks := m.checkImages(images, app)
-	checks = checks[:min(len(checks), max(0, store.MaxTxnOps-len(ops)))] // those that do not fit in the transaction are skipped
+	// Checks that do not fit in the transaction are skipped.
+	checks = checks[:min(len(checks), max(0, store.MaxTxnOps-len(ops)))]
 	return m.commitRevision(ctx, app, append(ops, checks...), len(moves) > 0)
 }
 
 // commitRevision commits the operations that create a revision, and then deletes the files that no revision uses.
-func (m *Manager) commitRevision(ctx context.Context, app workload.App, ops []store.Op, movesTags bool) (workload.App, bool, error) {
+func (m *Manager) commitRevision(
+	ctx context.Context,
+	app workload.App,
+	ops []store.Op,
+	movesTags bool,
+) (workload.App, bool, error) {
 	revision, err := m.opts.Store.Commit(ctx, ops...)
 	if err != nil {
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
@@ -234,14 +273,24 @@ func (m *Manager) outdated(app workload.App, old []workload.App) []workload.App 
 // sameApp reports whether two revisions are equal apart from their metadata.
 func sameApp(a, b workload.App) bool {
 	for _, x := range []*workload.App{&a, &b} {
-		x.Revision, x.CreatedAt, x.By, x.Reason, x.ReasonCode, x.Parent = 0, b.CreatedAt, "", "", "", ""
+		x.Revision = 0
+		x.CreatedAt = b.CreatedAt
+		x.By = ""
+		x.Reason = ""
+		x.ReasonCode = ""
+		x.Parent = ""
 		x.ProjectID = ""
 	}
 	return sameJSON(a, b)
 }
 
 // EditApp changes an app's record. edit also receives the current rollout.
-func (m *Manager) EditApp(ctx context.Context, name string, c Change, edit func(*workload.AppRecord, workload.Rollout) error) (workload.AppRecord, error) {
+func (m *Manager) EditApp(
+	ctx context.Context,
+	name string,
+	c Change,
+	edit func(*workload.AppRecord, workload.Rollout) error,
+) (workload.AppRecord, error) {
 	var out workload.AppRecord
 	with, err := c.ops(ctx)
 	if err != nil {
@@ -295,7 +344,8 @@ func (m *Manager) RemoveApp(ctx context.Context, name string, c Change) error {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return err
 	}
-	if err := m.recordHostVolumes(ctx, m.Revisions(name)...); err != nil && !errors.Is(err, store.ErrFull) { // older versions did not record them on deploy
+	// Older versions did not record the host volumes on deploy.
+	if err := m.recordHostVolumes(ctx, m.Revisions(name)...); err != nil && !errors.Is(err, store.ErrFull) {
 		return fmt.Errorf("remove app %q: %w", topology.Shorten(name), err)
 	}
 	with, err := c.ops(ctx)
@@ -330,7 +380,8 @@ func (m *Manager) Overview() ([]workload.AppStatus, []workload.InstanceStatus) {
 }
 
 func (m *Manager) describeAll(instances []workload.InstanceStatus) []workload.AppStatus {
-	out, byApp := []workload.AppStatus{}, map[string][]workload.InstanceStatus{}
+	out := []workload.AppStatus{}
+	byApp := map[string][]workload.InstanceStatus{}
 	for _, i := range instances {
 		byApp[i.App] = append(byApp[i.App], i)
 	}
@@ -350,7 +401,8 @@ func (m *Manager) describe(record workload.AppRecord, instances []workload.Insta
 	app, _ := m.revisions.Get(revisionKey(record.Name, shown))
 	wanted, _ := m.revisions.Get(revisionKey(record.Name, record.Revision))
 	s := workload.Describe(record, app.Value.WithReplicas(record.Replicas), rollout.Value, instances)
-	s.CreatedAt, s.By = wanted.Value.CreatedAt, wanted.Value.By
+	s.CreatedAt = wanted.Value.CreatedAt
+	s.By = wanted.Value.By
 	s.Verdict = m.verdict(record, rollout.Value, s, instances)
 	if s.Failing = s.State == workload.AppRunning && m.opts.Failing != nil && m.opts.Failing(s.Name); s.Failing {
 		s.SetWhy(workload.Say("an instance has failed repeatedly, and has not run steadily since"))
@@ -380,7 +432,8 @@ func (m *Manager) withPlaced(app string, unplaced []workload.InstanceStatus) []w
 				i.SetWhy(workload.ReasonDaemonStopped.Say(workload.DaemonStopped))
 			}
 			if i.ReasonCode == workload.ReasonPlanPending && m.opts.Contested(n.Key) {
-				i.Reason = "the node runs a plan that the masters have lost: see `piccolo node plan " + n.Value.Name + "`"
+				i.Reason = "the node runs a plan that the masters have lost: " +
+					"see `piccolo node plan " + n.Value.Name + "`"
 			}
 			out = append(out, i)
 		}
@@ -395,24 +448,31 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 	known := map[string]bool{}
 	lost := n.Lost()
 	for _, s := range report.Instances {
-		s.Node, s.NodeName, known[s.ID] = n.ID, n.Name, true
+		s.Node = n.ID
+		s.NodeName = n.Name
+		known[s.ID] = true
 		s.SetWhy(s.Why()) // an older node reports no code
 		// A command can see the effect of a stop on the app before the node reports it.
-		toStop := slices.ContainsFunc(plan.Instances, func(i workload.Instance) bool { return i.ID == s.ID && i.Stopped && !i.Finish })
+		toStop := slices.ContainsFunc(plan.Instances, func(i workload.Instance) bool {
+			return i.ID == s.ID && i.Stopped && !i.Finish
+		})
 		stopped := s.Halted || toStop && s.State == workload.StateBackOff
 		if toStop && !lost && s.State.Runs() {
 			s.State = workload.StateStopping
 		}
 		if lost {
 			s.SetWhy(workload.Say("node lost (last state: ", s.State, ")"))
-			s.State, s.Since = workload.StateLost, n.LostAt()
+			s.State = workload.StateLost
+			s.Since = n.LostAt()
 		} else if stopped && n.Status == topology.StatusMaintenance {
 			s.SetWhy(workload.ReasonMaintenance.Say(workload.StoppedInMaintenance))
 		}
-		if at := slices.IndexFunc(plan.Instances, func(i workload.Instance) bool { return i.ID == s.ID && i.Wait != "" }); at >= 0 && s.Halted && !lost {
+		waiting := func(i workload.Instance) bool { return i.ID == s.ID && i.Wait != "" }
+		if at := slices.IndexFunc(plan.Instances, waiting); at >= 0 && s.Halted && !lost {
 			s.SetWhy(workload.Say(plan.Instances[at].Wait))
 		}
-		if s.Halted && !lost && slices.ContainsFunc(plan.Instances, func(i workload.Instance) bool { return i.ID == s.ID && i.Displaced }) {
+		displaced := func(i workload.Instance) bool { return i.ID == s.ID && i.Displaced }
+		if s.Halted && !lost && slices.ContainsFunc(plan.Instances, displaced) {
 			s.SetWhy(workload.ReasonDisplaced.Say(workload.StoppedForPriority))
 		}
 		out = append(out, s)
@@ -421,11 +481,22 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 		if known[i.ID] {
 			continue
 		}
-		s := workload.InstanceStatus{ID: i.ID, App: i.App, Service: i.Service, Slot: i.Slot, Revision: i.Revision, Image: i.Spec.Image,
-			State: workload.StatePending, Node: n.ID, NodeName: n.Name}
+		s := workload.InstanceStatus{
+			ID:       i.ID,
+			App:      i.App,
+			Service:  i.Service,
+			Slot:     i.Slot,
+			Revision: i.Revision,
+			Image:    i.Spec.Image,
+			State:    workload.StatePending,
+			Node:     n.ID,
+			NodeName: n.Name,
+		}
 		switch {
 		case lost:
-			s.State, s.Since, s.Reason = workload.StateLost, n.LostAt(), "node lost"
+			s.State = workload.StateLost
+			s.Since = n.LostAt()
+			s.Reason = "node lost"
 		case !reported:
 			s.Reason = "waiting for the node's first report"
 		default:
@@ -456,7 +527,9 @@ func (m *Manager) TryApp(app workload.App, changes []string) (placement.Schedule
 		s.Homes[key] = h
 	}
 	tried := s.Preview()
-	tried.Moves = slices.DeleteFunc(tried.Moves, func(m placement.Move) bool { return m.App != app.Name && m.Why != workload.StoppedForPriority })
+	tried.Moves = slices.DeleteFunc(tried.Moves, func(m placement.Move) bool {
+		return m.App != app.Name && m.Why != workload.StoppedForPriority
+	})
 	tried.Moves = withConversions(tried.Moves, s, tried.Plans, data)
 	for i, move := range tried.Moves {
 		tried.Moves[i] = m.named(move)
@@ -466,7 +539,12 @@ func (m *Manager) TryApp(app workload.App, changes []string) (placement.Schedule
 }
 
 // withConversions adds a move for each planned instance that is only recreated because its data gains or loses copies.
-func withConversions(moves []placement.Move, s placement.Situation, plans map[string][]workload.Instance, data []workload.Data) []placement.Move {
+func withConversions(
+	moves []placement.Move,
+	s placement.Situation,
+	plans map[string][]workload.Instance,
+	data []workload.Data,
+) []placement.Move {
 	for _, d := range data {
 		protected := d.Protection.Copies != nil
 		if protected == (s.Homes[d.Key].Dir != "") {
@@ -480,7 +558,13 @@ func withConversions(moves []placement.Move, s placement.Situation, plans map[st
 			for _, i := range plans[b.Node.ID] {
 				listed := slices.ContainsFunc(moves, func(m placement.Move) bool { return m.Instance == i.ID })
 				if i.App == d.App && slices.Contains(d.Services, i.Service) && !listed {
-					moves = append(moves, placement.Move{App: i.App, Instance: i.ID, From: b.Node.ID, To: b.Node.ID, Why: why})
+					moves = append(moves, placement.Move{
+						App:      i.App,
+						Instance: i.ID,
+						From:     b.Node.ID,
+						To:       b.Node.ID,
+						Why:      why,
+					})
 				}
 			}
 		}
@@ -537,28 +621,33 @@ func (m *Manager) understood(app workload.App) error {
 	return topology.Understood(nodes, needs.Format, needs.Key)
 }
 
-// Adapt reduces an app to what this cluster's nodes can run, and returns notes for the user about the changes and its data.
-// If a node is too old for tmpfs options, they are dropped, as in the first release.
+// Adapt reduces an app to what this cluster's nodes can run, and returns notes for the user about the changes and its
+// data. If a node is too old for tmpfs options, they are dropped, as in the first release.
 func (m *Manager) Adapt(app workload.App) (workload.App, []string) {
 	app, notes := m.onNetwork(app)
 	notes = append(notes, m.dataNotes(app)...)
-	before, _ := m.standing(app.Name) // zero for a new app
+	before, _ := m.currentRevision(app.Name) // zero for a new app
 	notes = append(notes, before.LostRestrictions(app)...)
 	var old *topology.OutdatedError
 	reduced, options := app.WithoutTmpfsOptions()
 	if len(options) == 0 || !errors.As(m.plannable(app), &old) || m.understood(reduced) != nil {
 		return app, notes
 	}
-	return reduced, append(notes, fmt.Sprintf("ignoring tmpfs options (%s) because piccolo on %s is too old: upgrade it and deploy again", strings.Join(options, ", "), strings.Join(old.Nodes, ", ")))
+	note := fmt.Sprintf("ignoring tmpfs options (%s) because piccolo on %s is too old: upgrade it and deploy again",
+		strings.Join(options, ", "),
+		strings.Join(old.Nodes, ", "))
+	return reduced, append(notes, note)
 }
 
-// CheckMasterFormat returns an error if a node is too old to be a master, because it would drop unknown fields of apps, missing
-// data records or nodes.
+// CheckMasterFormat returns an error if a node is too old to be a master, because it would drop unknown fields of apps,
+// missing data records or nodes.
 func (m *Manager) CheckMasterFormat(n topology.Node) error {
-	if topology.Understood([]topology.Node{n}, topology.Format, "") == nil { // the leader asks about every node after each change
+	// The common case comes first, because the leader asks about every node after each change.
+	if topology.Understood([]topology.Node{n}, topology.Format, "") == nil {
 		return nil
 	}
-	if err := topology.Understood([]topology.Node{n}, RekeyFormat, "a cluster with new keys"); err != nil && m.opts.Rekeyed {
+	err := topology.Understood([]topology.Node{n}, RekeyFormat, "a cluster with new keys")
+	if err != nil && m.opts.Rekeyed {
 		return err
 	}
 	if err := understandSources(n); err != nil && m.hasSource(func(workload.Source) bool { return true }) {
@@ -579,7 +668,8 @@ func (m *Manager) CheckMasterFormat(n topology.Node) error {
 			return err
 		}
 	}
-	if slices.ContainsFunc(m.opts.Nodes.All(), func(r store.Record[topology.Node]) bool { return len(r.Value.FormerNames) > 0 }) {
+	renamed := func(r store.Record[topology.Node]) bool { return len(r.Value.FormerNames) > 0 }
+	if slices.ContainsFunc(m.opts.Nodes.All(), renamed) {
 		if err := topology.Understood([]topology.Node{n}, 1, "former node names"); err != nil {
 			return err
 		}
@@ -611,14 +701,24 @@ func (m *Manager) changeApp(app workload.App, changes []string) (placement.Situa
 	record, exists := m.apps.Get(app.Name)
 	rollout, _ := m.rollouts.Get(app.Name)
 	app, _, _ = m.resolveImages(app) // the schedule reports images that run on no node
-	if app.Revision = record.Value.Revision + 1; !exists {
+	app.Revision = record.Value.Revision + 1
+	if !exists {
 		app.Revision, record.Value.FirstRevision = m.firstRevision(app.Name)
 	}
 	app = app.WithReplicas(m.keptReplicas(record.Value, app))
-	t := placement.Target{Record: workload.AppRecord{Name: app.Name, Revision: app.Revision, Turns: m.nextTurns(record.Value, rollout.Value, app)}, Wanted: app}
+	t := placement.Target{
+		Record: workload.AppRecord{
+			Name:     app.Name,
+			Revision: app.Revision,
+			Turns:    m.nextTurns(record.Value, rollout.Value, app),
+		},
+		Wanted: app,
+	}
 	t.Record.FirstRevision = record.Value.FirstRevision
-	if i := slices.IndexFunc(s.Targets, func(have placement.Target) bool { return have.Record.Name == app.Name }); i >= 0 {
-		t.Rollout, t.Good = s.Targets[i].Rollout, s.Targets[i].Good
+	isApp := func(have placement.Target) bool { return have.Record.Name == app.Name }
+	if i := slices.IndexFunc(s.Targets, isApp); i >= 0 {
+		t.Rollout = s.Targets[i].Rollout
+		t.Good = s.Targets[i].Good
 		s.Targets = slices.Delete(s.Targets, i, i+1)
 	}
 	var missing []string
@@ -653,7 +753,8 @@ func (m *Manager) nextTurns(record workload.AppRecord, rollout workload.Rollout,
 	good, _ := m.revisions.Get(revisionKey(record.Name, rollout.Good))
 	turns := map[string]int{}
 	for _, s := range app.Services {
-		runs, failed := placement.HashOf(good.Value, s.Name, rollout.GoodTurns), placement.HashOf(wanted.Value, s.Name, record.Turns)
+		runs := placement.HashOf(good.Value, s.Name, rollout.GoodTurns)
+		failed := placement.HashOf(wanted.Value, s.Name, record.Turns)
 		turn := standing[s.Name]
 		switch {
 		case placement.HashOf(app, s.Name, rollout.GoodTurns) == runs:

@@ -234,7 +234,7 @@ func TestAfterAFailure(t *testing.T) {
 	}
 	app = again
 	fail()
-	if a, err := c.standing("shop"); err != nil || a.Revision != 1 {
+	if a, err := c.currentRevision("shop"); err != nil || a.Revision != 1 {
 		t.Errorf("revision %d stands, %v", a.Revision, err)
 	}
 	before, _, err := c.App("shop")

@@ -12,7 +12,15 @@ import (
 // plannable rejects an app that the masters cannot plan, whether it is running or stopped. The size is checked first
 // because the other checks may plan the app.
 func (m *Manager) plannable(app workload.App) error {
-	return firstError(app, m.withinLimits, m.withinPortLimit, m.withinAliasLimit, m.namesFree, m.understood, m.Hooks.admit)
+	return firstError(
+		app,
+		m.withinLimits,
+		m.withinPortLimit,
+		m.withinAliasLimit,
+		m.namesFree,
+		m.understood,
+		m.Hooks.admit,
+	)
 }
 
 // maxPorts limits the ports that every node serves. Each port is in every plan and uses two sockets in every daemon.
@@ -25,7 +33,9 @@ const maxAliasBytes = 128 << 10
 // withinPortLimit refuses a revision that adds published ports beyond maxPorts.
 func (m *Manager) withinPortLimit(app workload.App) error {
 	if all, grows := m.totalWith(app, clusterPorts); grows && all > maxPorts {
-		return records.Refusef("use smaller ranges, or `network_mode: host` for a service that needs many ports", "%w: its apps would publish %d ports on every node: at most %d are allowed", topology.ErrClusterFull, all, maxPorts)
+		return records.Refusef("use smaller ranges, or `network_mode: host` for a service that needs many ports",
+			"%w: its apps would publish %d ports on every node: at most %d are allowed",
+			topology.ErrClusterFull, all, maxPorts)
 	}
 	return nil
 }
@@ -33,7 +43,9 @@ func (m *Manager) withinPortLimit(app workload.App) error {
 // withinAliasLimit refuses a revision that adds aliases beyond maxAliasBytes.
 func (m *Manager) withinAliasLimit(app workload.App) error {
 	if all, grows := m.totalWith(app, addressing.AliasBytes); grows && all > maxAliasBytes {
-		return records.Refusef("use fewer or shorter aliases, in this app or another", "%w: the network aliases of its apps would total %s", topology.ErrClusterFull, kibOver(int64(all), maxAliasBytes))
+		return records.Refusef("use fewer or shorter aliases, in this app or another",
+			"%w: the network aliases of its apps would total %s",
+			topology.ErrClusterFull, kibOver(int64(all), maxAliasBytes))
 	}
 	return nil
 }
@@ -92,13 +104,21 @@ func (m *Manager) withinLimits(app workload.App) error {
 	const smaller = "use fewer replicas, or move long variables and commands into configs"
 	switch {
 	case more && own.Instances > workload.MaxAppInstances:
-		return records.Refusef("use fewer replicas", "%w", topology.Invalidf("the app would have %d instances: at most %d are allowed", own.Instances, workload.MaxAppInstances))
+		cause := topology.Invalidf("the app would have %d instances: at most %d are allowed",
+			own.Instances, workload.MaxAppInstances)
+		return records.Refusef("use fewer replicas", "%w", cause)
 	case larger && own.Bytes > workload.MaxAppBytes:
-		return records.Refusef(smaller, "%w", topology.Invalidf("the definitions of its %d instances would total %s", own.Instances, kibOver(own.Bytes, workload.MaxAppBytes)))
+		cause := topology.Invalidf("the definitions of its %d instances would total %s",
+			own.Instances, kibOver(own.Bytes, workload.MaxAppBytes))
+		return records.Refusef(smaller, "%w", cause)
 	case more && all.Instances > workload.MaxClusterInstances:
-		return records.Refusef("use fewer replicas, or scale down or remove another app", "%w: it would have %d instances: at most %d are allowed", topology.ErrClusterFull, all.Instances, workload.MaxClusterInstances)
+		return records.Refusef("use fewer replicas, or scale down or remove another app",
+			"%w: it would have %d instances: at most %d are allowed",
+			topology.ErrClusterFull, all.Instances, workload.MaxClusterInstances)
 	case larger && all.Bytes > workload.MaxClusterBytes:
-		return records.Refusef(smaller+", in this app or another", "%w: the definitions of its instances would total %s", topology.ErrClusterFull, kibOver(all.Bytes, workload.MaxClusterBytes))
+		return records.Refusef(smaller+", in this app or another",
+			"%w: the definitions of its instances would total %s",
+			topology.ErrClusterFull, kibOver(all.Bytes, workload.MaxClusterBytes))
 	}
 	return nil
 }

@@ -22,10 +22,11 @@ type Change struct {
 	// Tags are stored as by PutImage, together with a new revision, so a refused revision moves no tag. They must have
 	// different names.
 	Tags []workload.Image
-	// Source is where PutApp's app comes from, or nil for a file. If From is set too, that must still be the app's source,
-	// and stopped services stay stopped.
+	// Source is where PutApp's app comes from, or nil for a file. If From is set too, that must still be the app's
+	// source, and stopped services stay stopped.
 	From, Source *workload.Source
-	// Start, if set, lists the only services that PutApp starts. Recreate lists those that get new containers in any case.
+	// Start, if set, lists the only services that PutApp starts. Recreate lists those that get new containers in any
+	// case.
 	Start, Recreate []string
 
 	// project is the App.Project that PutApp was given.

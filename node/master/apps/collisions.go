@@ -19,11 +19,14 @@ func (m *Manager) namesFree(app workload.App) error {
 	}
 	for _, key := range slices.Sorted(maps.Keys(app.Volumes)) {
 		name := workload.VolumeName(app.Name, key, app.Volumes[key])
-		if app.Volumes[key].Name != "" || slices.ContainsFunc(now, func(a workload.App) bool { return a.HasVolume(name) }) {
+		hasVolume := func(a workload.App) bool { return a.HasVolume(name) }
+		if app.Volumes[key].Name != "" || slices.ContainsFunc(now, hasVolume) {
 			continue
 		}
 		if other := m.generatesVolume(name, app.Name); other != "" {
-			return records.Refusef("rename the volume; to share it, give it `name: "+name+"`", "%w", topology.Invalidf("volume %s would be named %s on the nodes, which is a volume of app %s", key, name, other))
+			cause := topology.Invalidf("volume %s would be named %s on the nodes, which is a volume of app %s",
+				key, name, other)
+			return records.Refusef("rename the volume; to share it, give it `name: "+name+"`", "%w", cause)
 		}
 	}
 	for _, claim := range app.NameClaims() {
@@ -34,7 +37,9 @@ func (m *Manager) namesFree(app workload.App) error {
 		}
 		onNetwork := func(a workload.App) bool { return a.Service(service) != nil && a.UsesNetwork(claim.Network) }
 		if slices.ContainsFunc(m.current(r.Value), onNetwork) {
-			return records.Refusef("use another alias or hostname", "%w", topology.Invalidf("%s on network %s is the name of service %s of app %s", claim.Name, claim.Network, service, owner))
+			cause := topology.Invalidf("%s on network %s is the name of service %s of app %s",
+				claim.Name, claim.Network, service, owner)
+			return records.Refusef("use another alias or hostname", "%w", cause)
 		}
 	}
 	return nil

@@ -22,7 +22,8 @@ type digest struct {
 }
 
 func digestOf(value any) digest {
-	b, _ := json.Marshal(value) // a value that cannot be encoded differs from the stored one, and its write reports the error
+	// A value that cannot be encoded differs from the stored one, and its write reports the error.
+	b, _ := json.Marshal(value)
 	return digest{sha256.Sum256(b), len(b)}
 }
 
@@ -39,7 +40,8 @@ func ownDigest(p workload.Plan) digest {
 	p.Revision = 0
 	if p.Network != nil {
 		p.Network = new(*p.Network)
-		p.Network.Networks, p.Network.Services = nil, nil
+		p.Network.Networks = nil
+		p.Network.Services = nil
 	}
 	return digestOf(p)
 }
@@ -59,9 +61,15 @@ type planChange struct {
 	rank int
 }
 
-// planChange returns the change that sets a node's plan to want, or false if it is unchanged. table is the tableDigest of
-// want. An unreadable plan is replaced.
-func (s *scheduler) planChange(ctx context.Context, m *Manager, b placement.Board, want workload.Plan, table digest) (planChange, bool) {
+// planChange returns the change that sets a node's plan to want, or false if it is unchanged. table is the tableDigest
+// of want. An unreadable plan is replaced.
+func (s *scheduler) planChange(
+	ctx context.Context,
+	m *Manager,
+	b placement.Board,
+	want workload.Plan,
+	table digest,
+) (planChange, bool) {
 	id := b.Node.ID
 	own := ownDigest(want)
 	have, ok := m.opts.Plans.Get(id)
@@ -71,9 +79,14 @@ func (s *scheduler) planChange(ctx context.Context, m *Manager, b placement.Boar
 	if ok && s.stored[id] == (storedPlan{have.Revision, own, table}) {
 		return planChange{}, false
 	}
-	c := planChange{node: id, own: own, table: table, ops: []store.Op{m.opts.Nodes.Collection.OpCheck(id, store.AnyRevision)}}
+	c := planChange{
+		node:  id,
+		own:   own,
+		table: table,
+		ops:   []store.Op{m.opts.Nodes.Collection.OpCheck(id, store.AnyRevision)},
+	}
 	switch {
-	case takesExclusive(b.Assigned, want.Instances):
+	case losesExclusive(b.Assigned, want.Instances):
 		if b.Released { // if the node has just returned, it holds a lease and keeps its instances
 			c.ops = append(c.ops, m.opts.Leases.OpCheck(id, 0))
 		}
@@ -100,11 +113,13 @@ func (s *scheduler) planChange(ctx context.Context, m *Manager, b placement.Boar
 func (m *Manager) leftRunning(boards []placement.Board, plans map[string][]workload.Instance) []store.Op {
 	var ops []store.Op
 	for _, b := range boards {
-		if !b.Released || takesExclusive(b.Assigned, plans[b.Node.ID]) { // its change has the check, and the store allows only one
+		// The change of a node that loses an exclusive instance has the check already, and the store allows only one.
+		if !b.Released || losesExclusive(b.Assigned, plans[b.Node.ID]) {
 			continue
 		}
 		for id, s := range b.Statuses {
-			if (s.State.Runs() || s.State == workload.StateIdle) && !hasInstance(b.Assigned, id) && len(ops) < maxFences {
+			active := s.State.Runs() || s.State == workload.StateIdle
+			if active && !hasInstance(b.Assigned, id) && len(ops) < maxFences {
 				ops = append(ops, m.opts.Leases.OpCheck(b.Node.ID, 0))
 				break
 			}
@@ -113,9 +128,11 @@ func (m *Manager) leftRunning(boards []placement.Board, plans map[string][]workl
 	return ops
 }
 
-// takesExclusive reports whether an exclusive instance is in before and not in after.
-func takesExclusive(before, after []workload.Instance) bool {
-	return slices.ContainsFunc(before, func(i workload.Instance) bool { return i.Exclusive && !hasInstance(after, i.ID) })
+// losesExclusive reports whether an exclusive instance is in before and not in after.
+func losesExclusive(before, after []workload.Instance) bool {
+	return slices.ContainsFunc(before, func(i workload.Instance) bool {
+		return i.Exclusive && !hasInstance(after, i.ID)
+	})
 }
 
 func hasInstance(instances []workload.Instance, id string) bool {

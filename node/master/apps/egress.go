@@ -8,7 +8,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// checkEgress rejects egress rules for a service outside the cluster network, or whose network another container shares.
+// checkEgress rejects egress rules for a service outside the cluster network, or whose network another container
+// shares.
 func checkEgress(app workload.App) error {
 	for _, s := range app.Services {
 		if lender := app.Service(s.Spec.SharesNetwork()); lender != nil && lender.Spec.Egress != nil {
@@ -18,7 +19,8 @@ func checkEgress(app workload.App) error {
 		local := func(n workload.NetworkUse) bool { return !n.Cluster }
 		if s.Spec.Egress != nil && (!s.Spec.OnCluster() || slices.ContainsFunc(s.Spec.Networks, local)) {
 			return records.Refusef("use only networks without custom subnets, addresses or drivers", "%w",
-				topology.Invalidf("%s cannot have egress rules: all its networks must be part of the cluster network", s.Name))
+				topology.Invalidf("%s cannot have egress rules: all its networks must be part of the cluster network",
+					s.Name))
 		}
 	}
 	return nil

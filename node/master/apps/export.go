@@ -8,7 +8,7 @@ import (
 )
 
 // Running returns a copy of an app's desired revision, or of the revision that it was rolled back to.
-func (m *Manager) Running(name string) (workload.App, error) { return m.standing(name) }
+func (m *Manager) Running(name string) (workload.App, error) { return m.currentRevision(name) }
 
 // Pinned returns app with the digests that the cluster knows for its images.
 func (m *Manager) Pinned(app workload.App) workload.App {
@@ -39,7 +39,8 @@ func (m *Manager) AsWritten(revision workload.App) workload.App {
 			}
 		}
 		own := len(s.Placement.Constraints) - len(added)
-		if untrusted == nil && p.Spec.Image == s.Spec.Image && own >= 0 && slices.Equal(s.Placement.Constraints[own:], added) {
+		if untrusted == nil && p.Spec.Image == s.Spec.Image &&
+			own >= 0 && slices.Equal(s.Placement.Constraints[own:], added) {
 			s.Placement.Constraints = s.Placement.Constraints[:own]
 		} else if !s.Does(workload.DoUpdate) && !s.Does(workload.DoCheck) { // these rules do not accept a digest
 			continue

@@ -12,8 +12,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Hooks are the points at which the scheduler consults features. They must be set before the Manager runs. The functions
-// are called concurrently, on every master, and must not block.
+// Hooks are the points at which the scheduler consults features. They must be set before the Manager runs. The
+// functions are called concurrently, on every master, and must not block.
 type Hooks struct {
 	// Homes return overrides of where data is, by workload.Data.Key.
 	Homes []func() map[string]workload.Home
@@ -27,8 +27,8 @@ type Hooks struct {
 	Fences []func() store.Op
 }
 
-// PlanHook is called once for each schedule, with the instances by node ID. The function that it returns gives a feature's
-// part of a node's plan, or nil.
+// PlanHook is called once for each schedule, with the instances by node ID. The function that it returns gives a
+// feature's part of a node's plan, or nil.
 type PlanHook func(instances map[string][]workload.Instance) func(node string) any
 
 func (h *Hooks) homes() map[string]workload.Home {
@@ -51,7 +51,8 @@ func (h *Hooks) fences() []store.Op {
 
 func (h *Hooks) admit(app workload.App) error { return firstError(app, h.Admit...) }
 
-// featurePlans returns the features' parts of the plans, by node ID and feature name. It omits nodes of an older format.
+// featurePlans returns the features' parts of the plans, by node ID and feature name. It omits nodes of an older
+// format.
 func (h *Hooks) featurePlans(
 	boards []placement.Board, instances map[string][]workload.Instance,
 ) (map[string]map[string]json.RawMessage, error) {
@@ -128,7 +129,9 @@ func (m *Manager) SituationWith(app workload.App) (placement.Situation, error) {
 func (m *Manager) Outlives(n topology.Node, app string) bool {
 	report, _ := m.opts.Reports.Get(n.ID)
 	running := m.outlivingDaemon(n, report.Value)
-	return slices.ContainsFunc(report.Value.Instances, func(i workload.InstanceStatus) bool { return i.App == app && running[i.ID] })
+	return slices.ContainsFunc(report.Value.Instances, func(i workload.InstanceStatus) bool {
+		return i.App == app && running[i.ID]
+	})
 }
 
 // Users returns the IDs of the nodes on which a container that mounts the data with the given key may be running.
@@ -139,7 +142,9 @@ func (m *Manager) Users(key string) []string {
 		report, _ := m.opts.Reports.Get(n.Key)
 		statuses := report.Value.Instances
 		planned := func(i workload.Instance) bool {
-			halted := func(s workload.InstanceStatus) bool { return s.ID == i.ID && s.Halted && s.StopMark == i.StopMark }
+			halted := func(s workload.InstanceStatus) bool {
+				return s.ID == i.ID && s.Halted && s.StopMark == i.StopMark
+			}
 			return mounts(i, key) && (!i.Stopped || !slices.ContainsFunc(statuses, halted))
 		}
 		leaving := func(s workload.InstanceStatus) bool {
@@ -156,12 +161,13 @@ func mounts(i workload.Instance, key string) bool {
 	return slices.ContainsFunc(i.Spec.Mounts, func(m workload.Mount) bool { return m.DataKey(i.App, i.Volumes) == key })
 }
 
-// mayMount reports whether an instance that is in no plan mounts the data in any revision of its app. For a removed app,
-// only the key can show that.
+// mayMount reports whether an instance that is in no plan mounts the data in any revision of its app. For a removed
+// app, only the key can show that.
 func (m *Manager) mayMount(s workload.InstanceStatus, key string) bool {
 	revisions := m.sharedRevisions(s.App)
 	if len(revisions) == 0 {
-		return strings.HasPrefix(key, s.App+":") || strings.HasPrefix(key, workload.VolumeName(s.App, "", workload.Volume{}))
+		return strings.HasPrefix(key, s.App+":") ||
+			strings.HasPrefix(key, workload.VolumeName(s.App, "", workload.Volume{}))
 	}
 	return slices.ContainsFunc(revisions, func(a workload.App) bool {
 		service := a.Service(s.Service)

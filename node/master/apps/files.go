@@ -34,7 +34,8 @@ func (m *Manager) Files(kind workload.FileKind) []workload.File {
 	out := []workload.File{}
 	for _, r := range m.filesOf(kind).All() {
 		f := r.Value
-		f.Content, f.UsedBy = nil, m.usersOf(kind, f.Name)
+		f.Content = nil
+		f.UsedBy = m.usersOf(kind, f.Name)
 		out = append(out, f)
 	}
 	return out
@@ -47,7 +48,8 @@ func (m *Manager) File(kind workload.FileKind, name string) (workload.File, erro
 		return workload.File{}, fmt.Errorf("%s %q: %w", kind, topology.Shorten(name), store.ErrNotFound)
 	}
 	f := r.Value
-	f.Content, f.UsedBy = bytes.Clone(f.Content), m.usersOf(kind, name)
+	f.Content = bytes.Clone(f.Content)
+	f.UsedBy = m.usersOf(kind, name)
 	return f, nil
 }
 
@@ -62,7 +64,8 @@ func (m *Manager) usersOf(kind workload.FileKind, name string) []string {
 		for _, revision := range []int{r.Value.Revision, rollout.Value.Good} {
 			a, _ := m.revisions.Get(revisionKey(r.Key, revision))
 			uses = uses || len(a.Value.Uses(kind, name)) > 0
-			logs = logs || slices.ContainsFunc(a.Value.Services, func(s workload.Service) bool { return s.Logs.Uses(name) })
+			logsWithIt := func(s workload.Service) bool { return s.Logs.Uses(name) }
+			logs = logs || slices.ContainsFunc(a.Value.Services, logsWithIt)
 		}
 		if uses {
 			out = append(out, r.Key)
@@ -85,7 +88,13 @@ func (m *Manager) usersOf(kind workload.FileKind, name string) []string {
 
 // PutFile stores a file's content and rolls it out to the services that use it. Storing the same content again affects
 // only the apps that use an earlier content.
-func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name string, content []byte, by string) (workload.File, bool, error) {
+func (m *Manager) PutFile(
+	ctx context.Context,
+	kind workload.FileKind,
+	name string,
+	content []byte,
+	by string,
+) (workload.File, bool, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return workload.File{}, false, err
 	}
@@ -95,14 +104,17 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 		return have.Value, false, m.rollOutFile(ctx, kind, name, by)
 	}
 	if exists && have.Value.App != "" {
-		return have.Value, false, topology.Invalidf("store %s %s: it was deployed with app %s and is read-only: redeploy the app with the new content", kind, name, have.Value.App)
+		return have.Value, false, topology.Invalidf(
+			"store %s %s: it was deployed with app %s and is read-only: redeploy the app with the new content",
+			kind, name, have.Value.App)
 	}
 	if err := m.checkFileQuota(kind, name, len(content), nil); err != nil {
 		return workload.File{}, false, err
 	}
 	for _, r := range m.apps.All() {
 		if a, ok := m.revisions.Get(revisionKey(r.Key, r.Value.Revision)); ok && kind == workload.KindSecret {
-			if err := cmp.Or(m.websitesAccept(a.Value, name, content), a.Value.CheckSecretEnv(name, content)); err != nil {
+			err := cmp.Or(m.websitesAccept(a.Value, name, content), a.Value.CheckSecretEnv(name, content))
+			if err != nil {
 				return workload.File{}, false, err
 			}
 		}
@@ -112,7 +124,14 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 			return workload.File{}, false, err
 		}
 	}
-	f := workload.File{Name: name, Version: strings.ToLower(rand.Text()[:10]), Bytes: len(content), CreatedAt: m.opts.Now().UTC(), By: by, Content: content}
+	f := workload.File{
+		Name:      name,
+		Version:   strings.ToLower(rand.Text()[:10]),
+		Bytes:     len(content),
+		CreatedAt: m.opts.Now().UTC(),
+		By:        by,
+		Content:   content,
+	}
 	if !exists {
 		revision, err := t.Collection.Create(ctx, name, f)
 		if err != nil {
@@ -163,29 +182,37 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 
 // checkFileQuota rejects a file that would exceed the cluster's limits, not counting the dropped files.
 func (m *Manager) checkFileQuota(kind workload.FileKind, name string, size int, dropped map[string]bool) error {
-	number, sum := 1, size
+	number := 1
+	sum := size
 	for _, r := range m.filesOf(kind).All() {
 		if r.Key != name && !dropped[r.Key] {
-			number, sum = number+1, sum+r.Value.Bytes
+			number++
+			sum += r.Value.Bytes
 		}
 	}
 	if number > workload.MaxFiles || sum > workload.MaxFilesSize {
-		return topology.Invalidf("the cluster would have %d %ss totaling %d bytes: the limit is %d totaling %d bytes; run `piccolo %s ls` to find unused ones", number, kind, sum, workload.MaxFiles, workload.MaxFilesSize, kind)
+		return topology.Invalidf("the cluster would have %d %ss totaling %d bytes: "+
+			"the limit is %d totaling %d bytes; run `piccolo %s ls` to find unused ones",
+			number, kind, sum, workload.MaxFiles, workload.MaxFilesSize, kind)
 	}
 	return nil
 }
 
 // checkAppFileQuota is like checkFileQuota for the quota of the app that f belongs to.
 func (m *Manager) checkAppFileQuota(kind workload.FileKind, f workload.File, dropped map[string]bool) error {
-	number, sum := 1, f.Bytes
+	number := 1
+	sum := f.Bytes
 	for _, r := range m.filesOf(kind).All() {
 		if r.Value.App == f.App && !dropped[r.Key] {
-			number, sum = number+1, sum+r.Value.Bytes
+			number++
+			sum += r.Value.Bytes
 		}
 	}
 	if number > workload.MaxAppFiles || sum > workload.MaxAppFilesSize {
-		return records.Refusef("use fewer or smaller files, or have an administrator deploy the app", "%w", topology.Invalidf(
-			"app %s would have %d %ss totaling %d bytes: for users limited to specific apps, the limit is %d totaling %d bytes per app", f.App, number, kind, sum, workload.MaxAppFiles, workload.MaxAppFilesSize))
+		cause := topology.Invalidf("app %s would have %d %ss totaling %d bytes: "+
+			"for users limited to specific apps, the limit is %d totaling %d bytes per app",
+			f.App, number, kind, sum, workload.MaxAppFiles, workload.MaxAppFilesSize)
+		return records.Refusef("use fewer or smaller files, or have an administrator deploy the app", "%w", cause)
 	}
 	return nil
 }
@@ -205,7 +232,12 @@ func (m *Manager) RemoveFile(ctx context.Context, kind workload.FileKind, name s
 }
 
 // FileFor returns a file to a node whose plan uses it. The call must use the connection of the node's session.
-func (m *Manager) FileFor(ctx context.Context, connection, node string, kind workload.FileKind, name string) (workload.File, error) {
+func (m *Manager) FileFor(
+	ctx context.Context,
+	connection, node string,
+	kind workload.FileKind,
+	name string,
+) (workload.File, error) {
 	if err := m.opts.Sessions.CheckConnection(ctx, connection, node); err != nil {
 		return workload.File{}, err
 	}
@@ -221,27 +253,48 @@ func (m *Manager) FileFor(ctx context.Context, connection, node string, kind wor
 	pulled := workload.Plan{Instances: slices.Concat(plan.Value.Instances, plan.Value.Standby)}
 	used := secret && (pulled.PullsWith(name, m.opts.Registries) || config.Logs.Uses(name))
 	named := func(u workload.SecretUse) bool { return u.Name == name }
-	for _, i := range plan.Value.Instances {
-		used = used || secret && (i.Logs.Uses(name) || i.BrokerSecret == name && name != "") || slices.ContainsFunc(i.Spec.Files(kind), named)
+	usesFile := func(i workload.Instance) bool {
+		forBroker := i.BrokerSecret == name && name != ""
+		if secret && (i.Logs.Uses(name) || forBroker) {
+			return true
+		}
+		return slices.ContainsFunc(i.Spec.Files(kind), named)
 	}
-	if used {
+	if used || slices.ContainsFunc(plan.Value.Instances, usesFile) {
 		return m.File(kind, name)
 	}
-	return workload.File{}, fmt.Errorf("%s %q: %w: not used by this node's plan", kind, topology.Shorten(name), topology.ErrTransition)
+	return workload.File{}, fmt.Errorf("%s %q: %w: not used by this node's plan",
+		kind, topology.Shorten(name), topology.ErrTransition)
 }
 
 // BringFile stores a file that is deployed with an app, and returns it with its generated name. Each content gets its
 // own file, so that a rollback restores the old content. An identical existing file is reused. If space is short, the
 // app's oldest revisions are deleted. If limited is true, the per-app quota also applies.
-func (m *Manager) BringFile(ctx context.Context, kind workload.FileKind, app, name string, content []byte, by string, limited bool) (workload.File, bool, error) {
+func (m *Manager) BringFile(
+	ctx context.Context,
+	kind workload.FileKind,
+	app, name string,
+	content []byte,
+	by string,
+	limited bool,
+) (workload.File, bool, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return workload.File{}, false, err
 	}
 	t := m.filesOf(kind)
 	idle := m.idleFiles(kind, app, m.needed(app))
 	version := strings.ToLower(rand.Text()[:10])
-	f := workload.File{Name: name[:min(len(name), workload.MaxFileName-len(version)-1)] + "-" + version, Version: version,
-		Bytes: len(content), CreatedAt: m.opts.Now().UTC(), By: by, App: app, Of: name, Content: content}
+	stem := name[:min(len(name), workload.MaxFileName-len(version)-1)]
+	f := workload.File{
+		Name:      stem + "-" + version,
+		Version:   version,
+		Bytes:     len(content),
+		CreatedAt: m.opts.Now().UTC(),
+		By:        by,
+		App:       app,
+		Of:        name,
+		Content:   content,
+	}
 	for _, r := range t.All() {
 		if r.Value.App != app || r.Value.Of != name || !bytes.Equal(r.Value.Content, content) {
 			continue
@@ -282,14 +335,17 @@ func (m *Manager) needed(app string) []workload.App {
 	record, _ := m.apps.Get(app)
 	rollout, _ := m.rollouts.Get(app)
 	return slices.DeleteFunc(m.sharedRevisions(app), func(a workload.App) bool {
-		return a.Revision != record.Value.Revision && a.Revision != rollout.Value.Revision && a.Revision != rollout.Value.Good
+		return a.Revision != record.Value.Revision &&
+			a.Revision != rollout.Value.Revision &&
+			a.Revision != rollout.Value.Good
 	})
 }
 
 // idleFiles returns the files deployed with an app that no revision in kept uses. It excludes files created after the
 // second-newest revision, which may belong to a deploy in progress.
 func (m *Manager) idleFiles(kind workload.FileKind, app string, kept []workload.App) map[string]bool {
-	all, idle := m.sharedRevisions(app), map[string]bool{}
+	all := m.sharedRevisions(app)
+	idle := map[string]bool{}
 	for _, r := range m.filesOf(kind).All() {
 		if r.Value.App != app || len(all) > 0 && r.Value.CreatedAt.After(all[min(1, len(all)-1)].CreatedAt) {
 			continue

@@ -29,7 +29,9 @@ func understandSources(masters ...topology.Node) error {
 
 // hasSource reports whether any app has a source that matches.
 func (m *Manager) hasSource(match func(workload.Source) bool) bool {
-	return slices.ContainsFunc(m.apps.Values(), func(r workload.AppRecord) bool { return r.Source != nil && match(*r.Source) })
+	return slices.ContainsFunc(m.apps.Values(), func(r workload.AppRecord) bool {
+		return r.Source != nil && match(*r.Source)
+	})
 }
 
 // Resolve asks the registry of an image for its digest; see Options.Origin.
@@ -58,7 +60,8 @@ func (m *Manager) Repin(s *workload.Service, to workload.Image) error {
 	ref, _ := workload.ParseImageRef(s.Spec.Image)
 	if old, ok := m.Image(ref); ok { // remove the constraints that came with the old image
 		blank, _ := pin(workload.Service{}, old)
-		have, added := s.Placement.Constraints, blank.Placement.Constraints
+		have := s.Placement.Constraints
+		added := blank.Placement.Constraints
 		if n := len(have) - len(added); n >= 0 && slices.Equal(have[n:], added) {
 			s.Placement.Constraints = have[:n]
 		}
@@ -74,7 +77,7 @@ func (m *Manager) Repin(s *workload.Service, to workload.Image) error {
 // unless it pulls, so that it neither undoes a rollback nor bypasses the rule's window.
 func (m *Manager) followedImages(next workload.App) map[string]workload.Image {
 	out := map[string]workload.Image{}
-	current, _ := m.standing(next.Name) // a new app has no services
+	current, _ := m.currentRevision(next.Name) // a new app has no services
 	for _, s := range current.Services {
 		ref, _ := workload.ParseImageRef(s.Spec.Image)
 		i, known := m.Image(ref)

@@ -17,7 +17,8 @@ func (m *Manager) recordHostVolumes(ctx context.Context, revisions ...workload.A
 	stored := map[string]bool{}
 	for _, app := range revisions {
 		for key, v := range app.Volumes {
-			if name := workload.VolumeName(app.Name, key, v); v.OfHost() && !stored[name] && store.ValidateKey(name) == nil {
+			name := workload.VolumeName(app.Name, key, v)
+			if v.OfHost() && !stored[name] && store.ValidateKey(name) == nil {
 				stored[name] = true
 				if _, _, err := m.hostVolumes.Put(ctx, name, true, store.ForRemoval()); err != nil {
 					return err

@@ -59,7 +59,8 @@ func newer(a, b workload.Image) int {
 func (m *Manager) FindImage(ref string) (found workload.Image, ok bool) {
 	for _, r := range m.images.All() {
 		if r.Value.Ref == ref && (!ok || newer(r.Value, found) > 0) {
-			found, ok = r.Value, true
+			found = r.Value
+			ok = true
 		}
 	}
 	return found, ok
@@ -68,7 +69,8 @@ func (m *Manager) FindImage(ref string) (found workload.Image, ok bool) {
 // imageUsers returns a function that lists the apps that use an image in a stored revision. A reference without a
 // digest uses the newest image.
 func (m *Manager) imageUsers() func(workload.Image) []string {
-	byImage, layered := map[string][]string{}, map[string][]string{}
+	byImage := map[string][]string{}
+	layered := map[string][]string{}
 	for _, r := range m.revisions.All() {
 		for _, s := range r.Value.Services {
 			for _, image := range s.Spec.Images() {
@@ -81,7 +83,8 @@ func (m *Manager) imageUsers() func(workload.Image) []string {
 			}
 		}
 	}
-	byDigest, byTag := map[string][]string{}, map[string][]string{}
+	byDigest := map[string][]string{}
+	byTag := map[string][]string{}
 	for image, apps := range byImage {
 		if ref, err := workload.ParseImageRef(image); err == nil && ref.Digest != "" {
 			byDigest[ref.Digest] = append(byDigest[ref.Digest], apps...)
@@ -115,7 +118,11 @@ func (m *Manager) PutImageInTerm(ctx context.Context, term store.Term, i workloa
 	return err
 }
 
-func (m *Manager) putImage(ctx context.Context, i workload.Image, opts ...store.WriteOption) (out workload.Image, changed bool, err error) {
+func (m *Manager) putImage(
+	ctx context.Context,
+	i workload.Image,
+	opts ...store.WriteOption,
+) (out workload.Image, changed bool, err error) {
 	err = loop.Retry(func() (err error) {
 		out, changed, err = m.tryPutImage(ctx, i, opts)
 		return err
@@ -123,7 +130,11 @@ func (m *Manager) putImage(ctx context.Context, i workload.Image, opts ...store.
 	return out, changed, err
 }
 
-func (m *Manager) tryPutImage(ctx context.Context, i workload.Image, opts []store.WriteOption) (workload.Image, bool, error) {
+func (m *Manager) tryPutImage(
+	ctx context.Context,
+	i workload.Image,
+	opts []store.WriteOption,
+) (workload.Image, bool, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return i, false, err
 	}
@@ -138,7 +149,10 @@ func (m *Manager) tryPutImage(ctx context.Context, i workload.Image, opts []stor
 }
 
 // imageOps returns the image as PutImage stores it, and the write for that, if one is needed.
-func (m *Manager) imageOps(i workload.Image, opts ...store.WriteOption) (_ workload.Image, ops []store.Op, changed bool, err error) {
+func (m *Manager) imageOps(
+	i workload.Image,
+	opts ...store.WriteOption,
+) (_ workload.Image, ops []store.Op, changed bool, err error) {
 	now, known := m.FindImage(i.Ref)
 	same := known && now.Digest == i.Digest && (now.Registry == "" || i.Registry != "")
 	if same {
@@ -146,12 +160,15 @@ func (m *Manager) imageOps(i workload.Image, opts ...store.WriteOption) (_ workl
 		if len(m.imageUsers()(now)) > 0 {
 			return now, nil, false, nil
 		}
-		now.By, now.ByOperator = i.By, i.ByOperator
+		now.By = i.By
+		now.ByOperator = i.ByOperator
 		i = now // rewrite it so that a concurrent removal fails
 	}
 	have, exists := m.images.Get(i.ID())
 	if !exists && len(m.images.All()) >= workload.MaxImages {
-		return i, nil, false, fmt.Errorf("store image %s: %w: the limit of %d images is reached: run `piccolo image prune` to remove unused images", i.Ref, topology.ErrTransition, workload.MaxImages)
+		return i, nil, false, fmt.Errorf(
+			"store image %s: %w: the limit of %d images is reached: run `piccolo image prune` to remove unused images",
+			i.Ref, topology.ErrTransition, workload.MaxImages)
 	}
 	i.PushedAt = m.opts.Now().UTC()
 	i.Newest = false
@@ -165,7 +182,10 @@ func (m *Manager) imageOps(i workload.Image, opts ...store.WriteOption) (_ workl
 }
 
 // moveTags returns the writes for Change.Tags, and images without the records that they write.
-func (m *Manager) moveTags(tags []workload.Image, images []store.Record[workload.Image]) ([]store.Op, []store.Record[workload.Image], error) {
+func (m *Manager) moveTags(
+	tags []workload.Image,
+	images []store.Record[workload.Image],
+) ([]store.Op, []store.Record[workload.Image], error) {
 	var all []store.Op
 	for _, i := range tags {
 		_, ops, _, err := m.imageOps(i)
@@ -173,7 +193,9 @@ func (m *Manager) moveTags(tags []workload.Image, images []store.Record[workload
 			return nil, nil, err
 		}
 		all = append(all, ops...)
-		images = slices.DeleteFunc(images, func(r store.Record[workload.Image]) bool { return len(ops) > 0 && r.Key == i.ID() })
+		images = slices.DeleteFunc(images, func(r store.Record[workload.Image]) bool {
+			return len(ops) > 0 && r.Key == i.ID()
+		})
 	}
 	return all, images, nil
 }
@@ -201,7 +223,9 @@ func (m *Manager) forgetImage(ctx context.Context, r store.Record[workload.Image
 			return fmt.Errorf("remove image %s: %w: it was just pushed again", i.Ref, topology.ErrTransition)
 		}
 		if used := m.imageUsers()(i); len(used) > 0 {
-			return fmt.Errorf("remove image %s: %w: in use by revisions of these apps: %s", i.Ref, topology.ErrTransition, strings.Join(used, ", "))
+			return fmt.Errorf("remove image %s: %w: in use by revisions of these apps: %s",
+				i.Ref, topology.ErrTransition,
+				strings.Join(used, ", "))
 		}
 		ops := append(fence, m.images.Collection.OpDelete(r.Key, r.Revision), m.revisions.Collection.OpCheckAll(seen))
 		revision, err := m.opts.Store.Commit(ctx, ops...)
@@ -244,7 +268,8 @@ func (m *Manager) checkImages(images []store.Record[workload.Image], app workloa
 	var out []store.Op
 	for _, r := range images {
 		exact := r.Value.Ref + "@" + r.Value.Digest
-		if slices.ContainsFunc(app.Services, func(s workload.Service) bool { return slices.Contains(s.Spec.Images(), exact) }) {
+		usesImage := func(s workload.Service) bool { return slices.Contains(s.Spec.Images(), exact) }
+		if slices.ContainsFunc(app.Services, usesImage) {
 			out = append(out, m.images.Collection.OpCheck(r.Key, store.AnyRevision))
 		}
 	}
@@ -256,7 +281,9 @@ func (m *Manager) checkImages(images []store.Record[workload.Image], app workloa
 func (m *Manager) withImages(app workload.App) (workload.App, error) {
 	app, unfit, untrusted := m.resolveImages(app)
 	if len(unfit) > 0 {
-		return app, topology.Invalidf("deploy %s: image %s: push an image built for the nodes' architecture", app.Name, strings.Join(unfit, "; image "))
+		return app, topology.Invalidf("deploy %s: image %s: push an image built for the nodes' architecture",
+			app.Name,
+			strings.Join(unfit, "; image "))
 	}
 	return app, untrusted
 }
@@ -280,7 +307,8 @@ func (m *Manager) resolveImages(app workload.App) (_ workload.App, unfit []strin
 		i, ok := find(ref)
 		// A pushed image overrides a registry image with the same name.
 		if ok && i.ByOperator && app.HostAccess() != "" {
-			untrusted = topology.Invalidf("deploy %s: the app has host access, and %s pushed its image %s: push your own image, or specify %s@%s if you trust this one",
+			untrusted = topology.Invalidf("deploy %s: the app has host access, and %s pushed its image %s: "+
+				"push your own image, or specify %s@%s if you trust this one",
 				app.Name, topology.Shorten(i.By), i.Ref, i.Ref, i.Digest)
 		}
 		return i, ok
@@ -303,7 +331,11 @@ func (o *leaderTerm) pruneImages(ctx context.Context) error {
 // forgetUnused makes one pass over all images. unused holds the time since which each image has been unused, and is nil
 // on the first pass of a term. It returns the updated map and the delay until the next pass. An image is always kept
 // for imageGrace after its push, because it may be about to be deployed.
-func (o *leaderTerm) forgetUnused(ctx context.Context, unused map[string]time.Time, now time.Time) (map[string]time.Time, time.Duration) {
+func (o *leaderTerm) forgetUnused(
+	ctx context.Context,
+	unused map[string]time.Time,
+	now time.Time,
+) (map[string]time.Time, time.Duration) {
 	next := imageGrace
 	still := map[string]time.Time{}
 	for _, r := range o.m.imageRecords() {
@@ -320,7 +352,8 @@ func (o *leaderTerm) forgetUnused(ctx context.Context, unused map[string]time.Ti
 		still[r.Key] = since
 		left := imageGrace - min(now.Sub(since), o.m.opts.Now().Sub(r.Value.PushedAt))
 		if left <= 0 {
-			if err := o.m.forgetImage(ctx, r, o.term.Fence()); err != nil && !errors.Is(err, topology.ErrTransition) && ctx.Err() == nil {
+			err := o.m.forgetImage(ctx, r, o.term.Fence())
+			if err != nil && !errors.Is(err, topology.ErrTransition) && ctx.Err() == nil {
 				o.m.opts.Logger.Warn("cannot remove unused image", "image", r.Value.Ref, "error", err)
 			}
 			left = time.Hour
@@ -369,7 +402,8 @@ func (m *Manager) pin(ctx context.Context, app workload.App, c Change) error {
 				m.opts.Logger.Warn("cannot pin image digest", "app", app.Name, "image", text, "error", err)
 				m.opts.Watchers.Log(workload.Event{
 					Kind: "ImageNotFixed", Node: app.Name,
-					Message: err.Error() + "; the image is not pinned, so each node uses its local copy or pulls the current tag",
+					Message: err.Error() +
+						"; the image is not pinned, so each node uses its local copy or pulls the current tag",
 				})
 				return ctx.Err()
 			}
@@ -398,7 +432,8 @@ func (m *Manager) unknown(app workload.App) map[string]workload.ImageRef {
 	for _, s := range app.Services {
 		for _, text := range s.Spec.Images() {
 			r, err := workload.ParseImageRef(text)
-			if err != nil || r.Digest != "" || s.Spec.PullPolicy == workload.PullNever || strings.HasPrefix(text, "localhost/") {
+			neverPulled := s.Spec.PullPolicy == workload.PullNever || strings.HasPrefix(text, "localhost/")
+			if err != nil || r.Digest != "" || neverPulled {
 				continue
 			}
 			i, known := m.FindImage(r.Tagged())
@@ -420,7 +455,8 @@ func (m *Manager) loose(app string) map[string]bool {
 	for _, a := range m.sharedRevisions(app) {
 		for _, s := range a.Services {
 			for _, image := range s.Spec.Images() {
-				if r, err := workload.ParseImageRef(image); err == nil && r.Digest == "" && (image != s.Spec.Image || !s.Does(workload.DoUpdate)) {
+				r, err := workload.ParseImageRef(image)
+				if err == nil && r.Digest == "" && (image != s.Spec.Image || !s.Does(workload.DoUpdate)) {
 					out[image] = true
 				}
 			}
@@ -435,7 +471,8 @@ func (m *Manager) finder(app workload.App) func(ref string) (workload.Image, boo
 	left := map[string]bool{}
 	for _, s := range app.Services {
 		for _, image := range s.Spec.Images() {
-			if r, err := workload.ParseImageRef(image); err == nil && loose[image] && s.Spec.PullPolicy != workload.PullAlways {
+			r, err := workload.ParseImageRef(image)
+			if err == nil && loose[image] && s.Spec.PullPolicy != workload.PullAlways {
 				left[r.Tagged()] = true
 			}
 		}

@@ -19,12 +19,16 @@ import (
 // OpsLeave returns operations that record the app data on a node being removed, so that the apps do not start elsewhere
 // without it. It fails if a remaining master is too old to honor the record.
 func (m *Manager) OpsLeave(n topology.Node) ([]store.Op, error) {
-	left := leaves(n, m.opts.Now(), m.opts.Nodes.All(), newestFirst(m.revisions.All()), values(m.opts.Reports.All()), values(m.opts.Plans.All()))
+	now := m.opts.Now()
+	nodes := m.opts.Nodes.All()
+	revisions := newestFirst(m.revisions.All())
+	left := leaves(n, now, nodes, revisions, values(m.opts.Reports.All()), values(m.opts.Plans.All()))
 	if left.Empty() {
 		return nil, nil
 	}
 	masters := slices.DeleteFunc(m.opts.Nodes.Masters(), func(o topology.Node) bool { return o.ID == n.ID })
-	return []store.Op{m.left.Collection.OpCreate(n.ID, left)}, topology.Understood(masters, 1, "removing a node that has app data")
+	ops := []store.Op{m.left.Collection.OpCreate(n.ID, left)}
+	return ops, topology.Understood(masters, 1, "removing a node that has app data")
 }
 
 // OpsLeaveRestored is like OpsLeave for a node that is replaced during a restore, before any master runs on the store.
@@ -58,7 +62,14 @@ func values[T any](rows []store.Record[T]) map[string]T {
 }
 
 // leaves returns the app data on n. nodes may include n. reports and plans are keyed by node ID.
-func leaves(n topology.Node, at time.Time, nodes []store.Record[topology.Node], revisions []workload.App, reports map[string]workload.Report, plans map[string]workload.Plan) workload.LeftData {
+func leaves(
+	n topology.Node,
+	at time.Time,
+	nodes []store.Record[topology.Node],
+	revisions []workload.App,
+	reports map[string]workload.Report,
+	plans map[string]workload.Plan,
+) workload.LeftData {
 	planned := plans[n.ID].Instances
 	var others []workload.NodeVolumes
 	for _, o := range nodes {
@@ -68,7 +79,8 @@ func leaves(n topology.Node, at time.Time, nodes []store.Record[topology.Node], 
 			others = append(others, workload.NodeVolumes{Node: o.Value, Has: has})
 		}
 	}
-	return workload.Leaves(n, at.UTC(), workload.KeptVolumes(reports[n.ID].Volumes, revisions, planned), planned, others)
+	volumes := workload.KeptVolumes(reports[n.ID].Volumes, revisions, planned)
+	return workload.Leaves(n, at.UTC(), volumes, planned, others)
 }
 
 // nodeVolumes returns the volumes of each cluster member.

@@ -142,31 +142,67 @@ type Manager struct {
 
 // New returns a Manager without starting it.
 func New(o Options) *Manager {
-	m := &Manager{opts: o, replan: make(chan struct{}, 1), imagesUsed: make(chan struct{}, 1), statusChanged: make(chan struct{}, 1)}
+	m := &Manager{
+		opts:          o,
+		replan:        make(chan struct{}, 1),
+		imagesUsed:    make(chan struct{}, 1),
+		statusChanged: make(chan struct{}, 1),
+	}
 	m.Hooks.Plans = map[string]PlanHook{}
 	m.apps = mirror.New(o.Store, o.Logger, "apps", "app", m.appChanged)
-	m.revisions = mirror.New(o.Store, o.Logger, "revisions", "revision", func(string, *workload.App, *workload.App) { m.workChanged() })
+	m.revisions = mirror.New(o.Store, o.Logger, "revisions", "revision", func(string, *workload.App, *workload.App) {
+		m.workChanged()
+	})
 	// Otherwise an app would seem removed for a moment during each deploy, and features would delete its records.
 	mirror.Refers(m.apps, m.revisions, func(r *workload.AppRecord) string { return revisionKey(r.Name, r.Revision) })
-	m.secrets = mirror.New(o.Store, o.Logger, "secrets", "secret", func(string, *workload.File, *workload.File) { m.workChanged() })
-	m.configs = mirror.New(o.Store, o.Logger, "configs", "config", func(string, *workload.File, *workload.File) { m.workChanged() })
-	m.replaced = mirror.New(o.Store, o.Logger, "replaced-files", "replaced-file", func(string, *workload.File, *workload.File) { m.opts.OnApps() })
+	m.secrets = mirror.New(o.Store, o.Logger, "secrets", "secret", func(string, *workload.File, *workload.File) {
+		m.workChanged()
+	})
+	m.configs = mirror.New(o.Store, o.Logger, "configs", "config", func(string, *workload.File, *workload.File) {
+		m.workChanged()
+	})
+	onReplaced := func(string, *workload.File, *workload.File) { m.opts.OnApps() }
+	m.replaced = mirror.New(o.Store, o.Logger, "replaced-files", "replaced-file", onReplaced)
 	m.hostVolumes = store.NewCollection[bool](o.Store, "host-volumes", "host-volume")
 	m.originals = store.NewCollection[string](o.Store, "compose-files", "compose-file")
 	m.projects = store.NewCollection[workload.Project](o.Store, "projects", "project")
-	m.left = mirror.New(o.Store, o.Logger, "leftdata", "left-data", func(string, *workload.LeftData, *workload.LeftData) { m.workChanged() })
-	m.paths = mirror.New(o.Store, o.Logger, "hostpaths", "host-paths", func(string, *workload.KeptPaths, *workload.KeptPaths) { m.Replan() })
-	m.numbers = mirror.New(o.Store, o.Logger, "network", "network-numbers", func(string, *addressing.Record, *addressing.Record) { m.workChanged() })
+	onLeftData := func(string, *workload.LeftData, *workload.LeftData) { m.workChanged() }
+	m.left = mirror.New(o.Store, o.Logger, "leftdata", "left-data", onLeftData)
+	onPaths := func(string, *workload.KeptPaths, *workload.KeptPaths) { m.Replan() }
+	m.paths = mirror.New(o.Store, o.Logger, "hostpaths", "host-paths", onPaths)
+	onNumbers := func(string, *addressing.Record, *addressing.Record) { m.workChanged() }
+	m.numbers = mirror.New(o.Store, o.Logger, "network", "network-numbers", onNumbers)
 	m.Certs = certs.New(certs.Options{
-		Issuers: o.Issuers, Store: o.Store, Config: o.Config, Nodes: o.Nodes, Plans: o.Plans, Secrets: m.secrets, Fresh: o.Fresh,
-		Applied: func(node string) int64 { return o.Sessions.Applied(node) }, Restarts: m.restartsOf,
-		OnChange: m.workChanged, LogEvent: o.LogEvent, Now: o.Now, Logger: o.Logger,
+		Issuers:  o.Issuers,
+		Store:    o.Store,
+		Config:   o.Config,
+		Nodes:    o.Nodes,
+		Plans:    o.Plans,
+		Secrets:  m.secrets,
+		Fresh:    o.Fresh,
+		Applied:  func(node string) int64 { return o.Sessions.Applied(node) },
+		Restarts: m.restartsOf,
+		OnChange: m.workChanged,
+		LogEvent: o.LogEvent,
+		Now:      o.Now,
+		Logger:   o.Logger,
 	})
 	m.Addresses = addresses.New(addresses.Options{
-		Store: o.Store, Nodes: o.Nodes, Plans: o.Plans, Reports: o.Reports, Fresh: o.Fresh, Network: o.Network, Wired: o.Wired,
-		HasService: m.hasService, OnChange: m.workChanged, Now: o.Now, Logger: o.Logger,
+		Store:      o.Store,
+		Nodes:      o.Nodes,
+		Plans:      o.Plans,
+		Reports:    o.Reports,
+		Fresh:      o.Fresh,
+		Network:    o.Network,
+		Wired:      o.Wired,
+		HasService: m.hasService,
+		OnChange:   m.workChanged,
+		Now:        o.Now,
+		Logger:     o.Logger,
 	})
-	m.images = mirror.New(o.Store, o.Logger, "images", "image", func(string, *workload.Image, *workload.Image) { m.imagesChanged() })
+	m.images = mirror.New(o.Store, o.Logger, "images", "image", func(string, *workload.Image, *workload.Image) {
+		m.imagesChanged()
+	})
 	m.rollouts = mirror.New(o.Store, o.Logger, "rollouts", "rollout", m.rolloutChanged)
 	return m
 }
@@ -176,7 +212,10 @@ func (m *Manager) Ready() <-chan struct{} { return m.opts.Ready }
 
 // Mirrors returns the mirrors that the caller must run for the Manager.
 func (m *Manager) Mirrors() []mirror.Any {
-	return []mirror.Any{m.apps, m.revisions, m.rollouts, m.secrets, m.configs, m.replaced, m.images, m.left, m.paths, m.numbers, m.Certs.Mirror(), m.Addresses.Mirror()}
+	return []mirror.Any{
+		m.apps, m.revisions, m.rollouts, m.secrets, m.configs, m.replaced, m.images, m.left, m.paths, m.numbers,
+		m.Certs.Mirror(), m.Addresses.Mirror(),
+	}
 }
 
 func (m *Manager) workChanged() {
@@ -203,11 +242,14 @@ func (m *Manager) Run(ctx context.Context) error {
 		now := make(map[[2]string]any, len(published))
 		publish := func(kind, key string, value any) {
 			at := [2]string{kind, key}
-			if now[at] = value; !reflect.DeepEqual(published[at], value) { // much cheaper than the feed's comparison
+			now[at] = value
+			if !reflect.DeepEqual(published[at], value) { // much cheaper than the feed's comparison
 				m.opts.Watchers.Publish(kind, key, value)
 			}
 		}
-		instances, at, again := m.Instances(""), m.opts.Now(), time.Duration(0)
+		instances := m.Instances("")
+		at := m.opts.Now()
+		again := time.Duration(0)
 		for _, a := range m.describeAll(instances) {
 			publish("app", a.Name, a)
 			_, left := a.Judge(instances, at)
@@ -231,7 +273,8 @@ func (m *Manager) Run(ctx context.Context) error {
 // publishWork logs that an instance was placed, moved or removed.
 func (m *Manager) publishWork(move placement.Move) {
 	move = m.named(move)
-	m.opts.Logger.Info("instance assignment changed", "app", move.App, "instance", move.Instance, "from", move.FromName, "to", move.ToName, "why", move.Why)
+	m.opts.Logger.Info("instance assignment changed",
+		"app", move.App, "instance", move.Instance, "from", move.FromName, "to", move.ToName, "why", move.Why)
 	m.opts.LogEvent(workload.Event{Kind: "Placed", Node: move.ToName, Message: describeMove(move)})
 }
 
@@ -283,7 +326,12 @@ func (m *Manager) rolloutChanged(_ string, _, new *workload.Rollout) {
 	}
 	m.opts.LogEvent(workload.Event{Kind: "App", App: new.App, Message: message.Plain, Marks: message.Marks})
 	for _, line := range new.Log {
-		m.opts.LogEvent(workload.Event{Kind: "App", App: new.App, Message: "app " + new.App + " said: " + line, Output: true})
+		m.opts.LogEvent(workload.Event{
+			Kind:    "App",
+			App:     new.App,
+			Message: "app " + new.App + " said: " + line,
+			Output:  true,
+		})
 	}
 }
 

@@ -70,7 +70,11 @@ func (m *Manager) TunnelIP(node string) (ip string, may bool) {
 
 // network allocates network numbers for everything that is to run and returns the network configuration for the nodes,
 // or nil if the cluster network has never been used.
-func (o *leaderTerm) network(ctx context.Context, situation placement.Situation, plans map[string][]workload.Instance) (*workload.ClusterNetwork, error) {
+func (o *leaderTerm) network(
+	ctx context.Context,
+	situation placement.Situation,
+	plans map[string][]workload.Instance,
+) (*workload.ClusterNetwork, error) {
 	m := o.m
 	var apps, running []workload.App
 	stopped := map[string]bool{}
@@ -87,7 +91,8 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 			stopped[runs.Name] = true
 			runs.Services = slices.Clone(runs.Services)
 			for i := range runs.Services {
-				runs.Services[i].Spec.Ports, runs.Services[i].Web = nil, nil
+				runs.Services[i].Spec.Ports = nil
+				runs.Services[i].Web = nil
 			}
 		}
 		running = append(running, runs)
@@ -126,7 +131,8 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 	for _, b := range situation.Boards {
 		sent, _ := m.opts.Plans.Get(b.Node.ID)
 		plan := plans[b.Node.ID]
-		all, without := next.NumberWith(plan, b.Assigned, addressing.Outgoing(sent.Value.Network, b.Assigned, plan, b.Statuses))
+		outgoing := addressing.Outgoing(sent.Value.Network, b.Assigned, plan, b.Statuses)
+		all, without := next.NumberWith(plan, b.Assigned, outgoing)
 		serving[b.Node.ID] = all
 		for _, id := range without {
 			m.opts.Logger.Error("node has no free address on the cluster network", "node", b.Node.Name, "without", id)
@@ -147,8 +153,10 @@ func (m *Manager) overflowUnderstood() error {
 func (m *Manager) MayJoinNetwork(n topology.Node) error {
 	for _, plan := range m.opts.Plans.All() {
 		for _, i := range plan.Value.Instances {
-			if slices.ContainsFunc(i.ClusterNetworks(), func(number int) bool { return topology.Overflows(number, i.Host) }) {
-				return topology.Understood([]topology.Node{n}, topology.OverflowFormat, "the size of this cluster's network")
+			overflows := func(number int) bool { return topology.Overflows(number, i.Host) }
+			if slices.ContainsFunc(i.ClusterNetworks(), overflows) {
+				return topology.Understood([]topology.Node{n}, topology.OverflowFormat,
+					"the size of this cluster's network")
 			}
 		}
 	}
@@ -160,7 +168,8 @@ func (m *Manager) networkNodes(have addressing.Record) []addressing.Node {
 	var out []addressing.Node
 	for _, n := range m.opts.Nodes.Values() {
 		report, _ := m.opts.Reports.Get(n.ID)
-		if _, has := have.Slots[n.ID]; has || len(report.Value.TunnelKey) > 0 { // otherwise the node does not take part or has not reported yet
+		// A node with neither a slot nor a key does not take part, or has not reported yet.
+		if _, has := have.Slots[n.ID]; has || len(report.Value.TunnelKey) > 0 {
 			out = append(out, addressing.Node{ID: n.ID, Key: report.Value.TunnelKey})
 		}
 	}
@@ -189,7 +198,7 @@ func (m *Manager) onNetwork(app workload.App) (workload.App, []string) {
 	app = app.Clone()
 	leads := map[string]bool{}
 	var notes []string
-	running, err := m.standing(app.Name)
+	running, err := m.currentRevision(app.Name)
 	local := app.StaysLocal && err == nil && !running.OnCluster()
 	app.StaysLocal = false
 	if m.opts.Network && !local && topology.Understood(m.opts.Nodes.Values(), 1, "") == nil {
@@ -264,7 +273,7 @@ func (m *Manager) spansAllNodes(app workload.App, name string, n workload.Networ
 	joined := false
 	note := ""
 	for _, r := range m.apps.All() {
-		other, err := m.standing(r.Key)
+		other, err := m.currentRevision(r.Key)
 		if err != nil || r.Key == app.Name || !other.UsesNetwork(n.Name) {
 			continue
 		}
@@ -282,7 +291,9 @@ func (m *Manager) spansAllNodes(app workload.App, name string, n workload.Networ
 	switch on := m.createdManually(n.Name); {
 	case !n.External || made || joined:
 	case len(on) > 0:
-		return false, fmt.Sprintf("network %s was created manually on %s and is local to that node: run `podman network rm %s` there and deploy again to make it span all nodes", n.Name, on[0], n.Name)
+		return false, fmt.Sprintf("network %s was created manually on %s and is local to that node: "+
+			"run `podman network rm %s` there and deploy again to make it span all nodes",
+			n.Name, on[0], n.Name)
 	default:
 		note = fmt.Sprintf("network %s is new: no other app is on it yet", n.Name)
 	}

@@ -10,7 +10,7 @@ import (
 
 // dataNotes returns warnings about the data that the services of app would not have, or not keep, after its deploy.
 func (m *Manager) dataNotes(app workload.App) (notes []string) {
-	before, _ := m.standing(app.Name) // zero for a new app
+	before, _ := m.currentRevision(app.Name) // zero for a new app
 	placed := m.Placed(app.Name)
 	hasPaths := false
 	for _, s := range app.Services {
@@ -19,15 +19,20 @@ func (m *Manager) dataNotes(app workload.App) (notes []string) {
 			anonymous := func(i workload.InstanceStatus) bool {
 				return i.Service == s.Name && slices.Contains(i.Anonymous, now.Target)
 			}
-			if protected := app.ProtectsPath(s.Name, now.Target); now.Type == workload.MountVolume && now.Source+now.Scratch == "" && !protected {
+			protected := app.ProtectsPath(s.Name, now.Target)
+			if now.Type == workload.MountVolume && now.Source+now.Scratch == "" && !protected {
 				notes = append(notes, workload.AnonymousNote(s.Name, now.Target))
 			} else if now.HoldsData() && !protected && slices.ContainsFunc(placed, anonymous) {
 				notes = append(notes, fmt.Sprintf("service %s starts without the files of its anonymous volume at %s: "+
-					"they are kept, and `piccolo volume ls %s` lists them for `volume export` and `volume import`", s.Name, now.Target, app.Name))
+					"they are kept, and `piccolo volume ls %s` lists them for `volume export` and `volume import`",
+					s.Name, now.Target, app.Name))
 			}
 			if was := replacedData(before, app, s.Name, now); was != "" {
-				notes = append(notes, fmt.Sprintf("service %s mounts %s instead of %s at %s, and starts empty unless that already has files: "+
-					"the old data is kept, and `piccolo app rollback %s` returns to it", s.Name, sourceOf(app, now), was, now.Target, app.Name))
+				note := fmt.Sprintf("service %s mounts %s instead of %s at %s, "+
+					"and starts empty unless that already has files: "+
+					"the old data is kept, and `piccolo app rollback %s` returns to it",
+					s.Name, sourceOf(app, now), was, now.Target, app.Name)
+				notes = append(notes, note)
 			}
 		}
 	}
@@ -36,7 +41,8 @@ func (m *Manager) dataNotes(app workload.App) (notes []string) {
 	}
 	if s, _, err := m.changeApp(app, nil); err == nil { // the deploy itself reports the error
 		for _, x := range s.Apart(app.Name) {
-			notes = append(notes, fmt.Sprintf("service %s does not get the files that %s has in %s: that node %s", x.Service, x.Node.Name, x.Volume, x.Why))
+			notes = append(notes, fmt.Sprintf("service %s does not get the files that %s has in %s: that node %s",
+				x.Service, x.Node.Name, x.Volume, x.Why))
 		}
 	}
 	return notes

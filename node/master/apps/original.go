@@ -18,10 +18,11 @@ func (m *Manager) Original(ctx context.Context, app string) (string, error) {
 	return r.Value, err
 }
 
-// keepOriginal stores an app's Compose file, or deletes it if text is empty. It is not part of a revision, so that a new
-// comment deploys nothing. A failure is only logged, because readers align the file with the revision.
+// keepOriginal stores an app's Compose file, or deletes it if text is empty. It is not part of a revision, so that a
+// new comment deploys nothing. A failure is only logged, because readers align the file with the revision.
 func (m *Manager) keepOriginal(ctx context.Context, app, text string, c Change) {
-	if len(text) > workload.MaxOriginal || topology.Understood(m.opts.Nodes.Masters(), workload.OriginalFormat, "") != nil {
+	if len(text) > workload.MaxOriginal ||
+		topology.Understood(m.opts.Nodes.Masters(), workload.OriginalFormat, "") != nil {
 		text = "" // an older master would not delete it with the app
 	}
 	ctx = store.WithInterceptor(ctx, nil) // the audit entry is written with the app
@@ -31,7 +32,8 @@ func (m *Manager) keepOriginal(ctx context.Context, app, text string, c Change) 
 	case text == "" || !exists:
 		err = m.originals.Delete(ctx, app, store.AnyRevision, c.Writer.Options()...)
 	default: // the check keeps a concurrent removal from leaving the file behind
-		_, _, err = m.originals.Put(ctx, app, text, c.Writer.Options(store.WithOps(m.apps.Collection.OpCheck(app, record.Revision)))...)
+		appUnchanged := m.apps.Collection.OpCheck(app, record.Revision)
+		_, _, err = m.originals.Put(ctx, app, text, c.Writer.Options(store.WithOps(appUnchanged))...)
 	}
 	if err != nil {
 		m.opts.Logger.Info("cannot update the stored Compose file", "app", app, "error", err)

@@ -43,7 +43,7 @@ func (m *Manager) storeProject(ctx context.Context, app *workload.App, c Change,
 	if err := c.project.Validate(); err != nil {
 		return nil, err
 	}
-	running, _ := m.standing(app.Name) // zero for a new app
+	running, _ := m.currentRevision(app.Name) // zero for a new app
 	previous, err := m.Project(ctx, running)
 	if err != nil {
 		return nil, err

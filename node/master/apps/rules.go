@@ -27,7 +27,9 @@ type State struct {
 // RollingOut reports whether an update, restart or rollback is in progress.
 func (s State) RollingOut() bool {
 	started := s.Rollout.Revision == s.Record.Revision && maps.Equal(s.Rollout.Turns, s.Record.Turns)
-	return !started || s.Rollout.State == workload.RolloutUpdating || s.Rollout.State == workload.RolloutRollingBack && !s.Rollout.Paused()
+	return !started ||
+		s.Rollout.State == workload.RolloutUpdating ||
+		s.Rollout.State == workload.RolloutRollingBack && !s.Rollout.Paused()
 }
 
 // State returns the state of an app, or false if the app does not exist or its revision is unreadable.
@@ -86,7 +88,13 @@ func (m *Manager) SetReplicas(ctx context.Context, app string, c Change, service
 }
 
 // editSettled changes the record of a running app that has the given services and is not being rolled out.
-func (m *Manager) editSettled(ctx context.Context, app string, c Change, services []string, edit func(*workload.AppRecord, State) error) error {
+func (m *Manager) editSettled(
+	ctx context.Context,
+	app string,
+	c Change,
+	services []string,
+	edit func(*workload.AppRecord, State) error,
+) error {
 	return loop.Retry(func() error {
 		if err := m.opts.Fresh(ctx); err != nil {
 			return err
@@ -120,7 +128,8 @@ func (m *Manager) keptReplicas(record workload.AppRecord, app workload.App) map[
 	before, _ := m.stateOf(record)
 	kept := maps.Clone(record.Replicas)
 	maps.DeleteFunc(kept, func(name string, _ int) bool {
-		s, old := app.Service(name), before.App.Service(name)
+		s := app.Service(name)
+		old := before.App.Service(name)
 		if s == nil || old == nil || !s.ScaledByRules() {
 			return true
 		}

@@ -212,9 +212,12 @@ func (m *Manager) target(record store.Record[workload.AppRecord]) (placement.Tar
 		return t, errBehind
 	}
 	if !ok {
-		t.Record.Revision, t.Record.Turns = t.Rollout.Revision, t.Rollout.Turns
+		t.Record.Revision = t.Rollout.Revision
+		t.Record.Turns = t.Rollout.Turns
 		if wanted, ok = m.revisions.Get(revisionKey(name, t.Rollout.Revision)); !ok {
-			return t, fmt.Errorf("cannot read revision %d of app %s, which blocks all scheduling: redeploy it with `piccolo deploy`, or run `piccolo app rm %s`", record.Value.Revision, name, name)
+			return t, fmt.Errorf("cannot read revision %d of app %s, which blocks all scheduling: "+
+				"redeploy it with `piccolo deploy`, or run `piccolo app rm %s`",
+				record.Value.Revision, name, name)
 		}
 	}
 	t.Wanted, _ = wanted.Value.WithReplicas(record.Value.Replicas).WithFiles(m.fileVersion)
@@ -223,7 +226,8 @@ func (m *Manager) target(record store.Record[workload.AppRecord]) (placement.Tar
 
 // schedule computes and writes the plans. It returns the delay until the next run, or 0 to wait for a change.
 func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
-	m, s := o.m, o.scheduler
+	m := o.m
+	s := o.scheduler
 	config, ok := m.opts.Config()
 	if !ok {
 		return 0, ErrNoCluster
@@ -280,7 +284,8 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 			changes = append(changes, change)
 		}
 	}
-	fences = append(append(fences, m.left.Collection.OpCheckAll(seen)), m.leftRunning(situation.Boards, decided.Plans)...)
+	fences = append(fences, m.left.Collection.OpCheckAll(seen))
+	fences = append(fences, m.leftRunning(situation.Boards, decided.Plans)...)
 	if err := o.commitPlans(ctx, changes, fences...); err != nil {
 		return 0, err
 	}
@@ -316,7 +321,8 @@ func (o *leaderTerm) keepRollouts(ctx context.Context, rollouts map[string]workl
 		return fmt.Errorf("store rollouts: %w", err)
 	}
 	for _, r := range changed {
-		m.opts.Logger.Info("app state changed", "app", r.App, "state", r.State, "revision", r.Revision, "reason", r.Reason)
+		m.opts.Logger.Info("app state changed",
+			"app", r.App, "state", r.State, "revision", r.Revision, "reason", r.Reason)
 	}
 	return m.rollouts.Wait(ctx, revision)
 }

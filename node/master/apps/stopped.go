@@ -198,7 +198,8 @@ func (m *Manager) probeNode(ctx context.Context, id string) (board bool, instanc
 	var mu sync.Mutex
 	instances = map[string]bool{}
 	for instance, address := range containerAddresses(plan.Value.Network) {
-		if slices.ContainsFunc(plan.Value.Instances, func(i workload.Instance) bool { return i.ID == instance && i.Gate != "" }) {
+		gated := func(i workload.Instance) bool { return i.ID == instance && i.Gate != "" }
+		if slices.ContainsFunc(plan.Value.Instances, gated) {
 			continue // it may be Idle
 		}
 		probes.Go(func() {
@@ -229,8 +230,8 @@ func containerAddresses(n *workload.ClusterNetwork) map[string]netip.Addr {
 	return out
 }
 
-// answersSoon reports whether one of quickProbes overlapping probes succeeds. It counts probes rather than time, so that
-// a stalled leader does not blame the node.
+// answersSoon reports whether one of quickProbes overlapping probes succeeds. It counts probes rather than time, so
+// that a stalled leader does not blame the node.
 func answersSoon(ctx context.Context, probe func(context.Context) bool) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	var probes sync.WaitGroup

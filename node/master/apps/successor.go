@@ -19,7 +19,8 @@ func (m *Manager) firstRevision(name string) (revision, first int) {
 		}
 		report, _ := m.opts.Reports.Get(n.Key)
 		for _, i := range report.Value.Instances {
-			if i.App == name && !m.opts.Contested(n.Key) { // after a restore, a deploy is meant to adopt these containers
+			// After a restore, a deploy is meant to adopt the containers of a contested node.
+			if i.App == name && !m.opts.Contested(n.Key) {
 				last = max(last, i.Revision, 1) // a node that has restarted may not know the revision
 			}
 		}

@@ -7,7 +7,12 @@ import (
 )
 
 // verdict is AppStatus.Judge, corrected by what only a master knows.
-func (m *Manager) verdict(record workload.AppRecord, rollout workload.Rollout, s workload.AppStatus, instances []workload.InstanceStatus) workload.Verdict {
+func (m *Manager) verdict(
+	record workload.AppRecord,
+	rollout workload.Rollout,
+	s workload.AppStatus,
+	instances []workload.InstanceStatus,
+) workload.Verdict {
 	resumes := func(i workload.InstanceStatus) bool { return m.resumes(record, i) }
 	untried := func(i workload.InstanceStatus) bool {
 		settled := i.Ready() || i.Halted || i.Completed || i.State == workload.StateLost
@@ -32,5 +37,7 @@ func (m *Manager) resumes(record workload.AppRecord, i workload.InstanceStatus) 
 		return false
 	}
 	plan, _ := m.opts.Plans.Get(i.Node)
-	return slices.ContainsFunc(plan.Value.Instances, func(p workload.Instance) bool { return p.ID == i.ID && p.Wait == "" })
+	return slices.ContainsFunc(plan.Value.Instances, func(p workload.Instance) bool {
+		return p.ID == i.ID && p.Wait == ""
+	})
 }

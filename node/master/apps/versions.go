@@ -15,8 +15,8 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// This file makes the replacement of a secret or config an update that can be rolled back. Existing revisions are pinned
-// to the old version in App.FileVersions, and each app gets a revision that follows the current one.
+// This file makes the replacement of a secret or config an update that can be rolled back. Existing revisions are
+// pinned to the old version in App.FileVersions, and each app gets a revision that follows the current one.
 
 // versionsFormat is the first format whose nodes can fetch a replaced version.
 const versionsFormat = 3
@@ -45,7 +45,8 @@ func (m *Manager) replaceFile(ctx context.Context, kind workload.FileKind, f wor
 			app := r.Value
 			app.FileVersions = map[string]string{ref: old.Value.Version}
 			maps.Copy(app.FileVersions, r.Value.FileVersions)
-			if err := m.revisions.Commit(store.WithInterceptor(ctx, nil), m.revisions.OpPut(r.Key, r.Revision, app)); err != nil {
+			put := m.revisions.OpPut(r.Key, r.Revision, app)
+			if err := m.revisions.Commit(store.WithInterceptor(ctx, nil), put); err != nil {
 				return err
 			}
 		}
@@ -68,12 +69,15 @@ func (m *Manager) rollOutFile(ctx context.Context, kind workload.FileKind, name,
 		if s.App.FileVersions[ref] == "" {
 			continue
 		}
-		app, _, err := m.ReviseApp(ctx, s.App.Name, Change{By: by, Reason: ref + " changed"}, func(app *workload.App) error {
+		change := Change{By: by, Reason: ref + " changed"}
+		app, _, err := m.ReviseApp(ctx, s.App.Name, change, func(app *workload.App) error {
 			delete(app.FileVersions, ref)
 			return nil
 		})
 		if err != nil {
-			all = errors.Join(all, fmt.Errorf("%s is saved, but app %s keeps the old content until you repeat the command: %w", ref, s.App.Name, err))
+			stale := fmt.Errorf("%s is saved, but app %s keeps the old content until you repeat the command: %w",
+				ref, s.App.Name, err)
+			all = errors.Join(all, stale)
 			continue
 		}
 		m.opts.LogEvent(workload.Event{

@@ -50,7 +50,8 @@ func (m *Manager) Expiries() map[string]time.Time {
 				continue
 			}
 			secret, _ := m.filesOf(workload.KindSecret).Get(s.Web.Secret)
-			if block, _ := pem.Decode(secret.Value.Content[max(0, bytes.Index(secret.Value.Content, []byte("-----BEGIN CERTIFICATE"))):]); block != nil {
+			start := max(0, bytes.Index(secret.Value.Content, []byte("-----BEGIN CERTIFICATE")))
+			if block, _ := pem.Decode(secret.Value.Content[start:]); block != nil {
 				if c, err := x509.ParseCertificate(block.Bytes); err == nil {
 					out[s.Web.Host] = c.NotAfter
 				}

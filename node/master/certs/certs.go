@@ -136,7 +136,8 @@ func (m *Manager) Assign(ctx context.Context, fence store.Op, n *workload.Cluste
 		ops = append(ops, m.certificates.OpPut(web.Host, have.Revision, c))
 	}
 	for _, r := range m.certificates.All() {
-		if used[r.Key] == nil && !m.opts.Now().Before(r.Value.RenewAt()) { // kept until renewal is due, in case its app returns
+		// An unused certificate is kept until its renewal is due, in case its app returns.
+		if used[r.Key] == nil && !m.opts.Now().Before(r.Value.RenewAt()) {
 			ops = append(ops, m.certificates.Collection.OpDelete(r.Key, r.Revision))
 		}
 	}

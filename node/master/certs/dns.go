@@ -33,7 +33,8 @@ func (m *Manager) CheckDNS(ctx context.Context, next topology.Config) error {
 	}
 	secret, ok := m.opts.Secrets.Get(d.Secret)
 	if !ok {
-		return topology.Invalidf("acme_dns: secret %q not found: create it with `piccolo secret create`", topology.Shorten(d.Secret))
+		return topology.Invalidf("acme_dns: secret %q not found: create it with `piccolo secret create`",
+			topology.Shorten(d.Secret))
 	}
 	return m.CheckDNSSecret(ctx, d, secret.Value.Content)
 }
@@ -41,7 +42,8 @@ func (m *Manager) CheckDNS(ctx context.Context, next topology.Config) error {
 // CheckDNSSecret rejects a secret that the DNS provider refuses.
 func (m *Manager) CheckDNSSecret(ctx context.Context, d topology.ACMEDNS, content []byte) error {
 	if err := m.acmeDNS(d, content).Check(ctx); err != nil {
-		return topology.Invalidf("acme_dns does not work with secret %s: %v", d.Secret, err) // not wrapped: a timeout is not the cluster's
+		// The error is not wrapped, so that the provider's timeout is not reported as the cluster's.
+		return topology.Invalidf("acme_dns does not work with secret %s: %v", d.Secret, err)
 	}
 	return nil
 }

@@ -26,7 +26,8 @@ const (
 	maxOrderPause = 24 * time.Hour
 	// orderSlack shortens a pause so that it ends before the periodic check at which the retry is due.
 	orderSlack = 5 * time.Minute
-	// earlyOrders limits the orders that restarts cause within one pause, because a rule may restart a service every minute.
+	// earlyOrders limits the orders that restarts cause within one pause, because a rule may restart a service every
+	// minute.
 	earlyOrders = 3
 	// appliedTime is how long to wait for the nodes to serve a challenge. appliedAgain is the polling interval.
 	appliedTime  = 10 * time.Second
@@ -101,7 +102,8 @@ func (m *Manager) Due(directory string) []string {
 	}
 	var out []string
 	for _, r := range m.certificates.All() {
-		if public(r.Key) && m.shown(r.Key) && (r.Value.Directory != directory || !m.opts.Now().Before(r.Value.RenewAt())) {
+		if public(r.Key) && m.shown(r.Key) &&
+			(r.Value.Directory != directory || !m.opts.Now().Before(r.Value.RenewAt())) {
 			out = append(out, r.Key)
 		}
 	}
@@ -159,7 +161,8 @@ func (m *Manager) request(ctx context.Context, term store.Term, host, directory 
 	if err != nil {
 		m.opts.LogEvent(workload.Event{Kind: "Certificate", Message: host + ": " + err.Error()})
 	}
-	saved := m.changeCertificate(context.WithoutCancel(ctx), term, host, func(c workload.Certificate) workload.Certificate {
+	uncanceled := context.WithoutCancel(ctx)
+	saved := m.changeCertificate(uncanceled, term, host, func(c workload.Certificate) workload.Certificate {
 		if err != nil {
 			c.Challenge = nil
 			c.Problem = err.Error()
@@ -180,7 +183,8 @@ func (m *Manager) publish(ctx context.Context, term store.Term, host string, c w
 	}); err != nil {
 		return err
 	}
-	for began := time.Now(); !m.answered(host, c) && time.Since(began) < appliedTime; { // on timeout, continue: validation may not reach a slow node
+	// On timeout, continue: validation may not reach a slow node.
+	for began := time.Now(); !m.answered(host, c) && time.Since(began) < appliedTime; {
 		if !wake.Sleep(ctx, appliedAgain) {
 			return ctx.Err()
 		}
@@ -205,7 +209,12 @@ func (m *Manager) answered(host string, c workload.Challenge) bool {
 	return some
 }
 
-func (m *Manager) changeCertificate(ctx context.Context, term store.Term, host string, change func(workload.Certificate) workload.Certificate) error {
+func (m *Manager) changeCertificate(
+	ctx context.Context,
+	term store.Term,
+	host string,
+	change func(workload.Certificate) workload.Certificate,
+) error {
 	_, _, err := mirror.Put(ctx, m.certificates, host, change, []store.Op{term.Fence()})
 	return err
 }

@@ -89,7 +89,9 @@ func (a *Audit) Attach(ctx context.Context, e auth.AuditEntry) (_ context.Contex
 // Record queues an entry that has no associated change. To limit disk wear, it stores at most one denial per principal
 // per minute.
 func (a *Audit) Record(e auth.AuditEntry) {
-	if e.Outcome != auth.OutcomeOK && (e.Outcome == auth.OutcomeDenied || strings.HasPrefix(e.Principal, string(auth.KindNode)+" ")) && !a.first(e) {
+	byNode := strings.HasPrefix(e.Principal, string(auth.KindNode)+" ")
+	mayRepeat := e.Outcome != auth.OutcomeOK && (e.Outcome == auth.OutcomeDenied || byNode)
+	if mayRepeat && !a.first(e) {
 		return
 	}
 	a.put(e)
@@ -100,7 +102,8 @@ func (a *Audit) put(e auth.AuditEntry) {
 	case a.queue <- e:
 	default:
 		a.lost.Add(1)
-		a.logger.Warn("audit entry dropped: queue is full", "principal", e.Principal, "action", e.Action, "resource", e.Resource, "outcome", e.Outcome)
+		a.logger.Warn("audit entry dropped: queue is full",
+			"principal", e.Principal, "action", e.Action, "resource", e.Resource, "outcome", e.Outcome)
 	}
 }
 
@@ -198,7 +201,8 @@ func (a *Audit) drain(ctx context.Context) {
 func (a *Audit) write(ctx context.Context, e auth.AuditEntry) {
 	if err := a.appendAlone(ctx, e); err != nil {
 		a.lost.Add(1)
-		a.logger.Warn("cannot write audit entry", "principal", e.Principal, "action", e.Action, "resource", e.Resource, "error", err)
+		a.logger.Warn("cannot write audit entry",
+			"principal", e.Principal, "action", e.Action, "resource", e.Resource, "error", err)
 	}
 }
 
@@ -208,7 +212,13 @@ func (a *Audit) writeLosses(ctx context.Context) bool {
 	if n == 0 || len(a.queue) > 0 {
 		return true
 	}
-	e := auth.AuditEntry{At: a.now(), Principal: "piccolo", Operation: "lose entries", Resource: fmt.Sprintf("%d entries not tied to a change", n), Outcome: "unavailable"}
+	e := auth.AuditEntry{
+		At:        a.now(),
+		Principal: "piccolo",
+		Operation: "lose entries",
+		Resource:  fmt.Sprintf("%d entries not tied to a change", n),
+		Outcome:   "unavailable",
+	}
 	if a.appendAlone(ctx, e) != nil {
 		return false
 	}

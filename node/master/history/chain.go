@@ -78,7 +78,10 @@ func (c *chain) append(ctx context.Context, e auth.AuditEntry, commit func(...st
 			return 0, err
 		}
 		next, head := r.Value.Append(e)
-		revision, err := commit(c.entries.OpCreate(entryKey(next.Sequence), next), mirror.OpPut(c.head, headKey, r.Revision, head))
+		revision, err := commit(
+			c.entries.OpCreate(entryKey(next.Sequence), next),
+			mirror.OpPut(c.head, headKey, r.Revision, head),
+		)
 		if !errors.Is(err, store.ErrExtraConflict) {
 			if head.Last-head.First >= c.kept+auditPruned {
 				wake.Up(c.full)
@@ -114,7 +117,8 @@ func (c *chain) rebuildHead(ctx context.Context, head auth.AuditHead) (auth.Audi
 			head.First = r.Value.Sequence
 		}
 		if r.Value.Sequence > head.Last {
-			head.Last, head.Hash = r.Value.Sequence, r.Value.Hash
+			head.Last = r.Value.Sequence
+			head.Hash = r.Value.Hash
 		}
 	}
 	for {
@@ -163,7 +167,10 @@ func (c *chain) prune(ctx context.Context) error {
 		return commit(mirror.OpPut(c.head, headKey, r.Revision, r.Value))
 	})
 	_, err = c.store.Commit(ctx, append(ops, c.head.OpCheck("none", 0))...)
-	if errors.Is(err, store.ErrExtraConflict) || errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrNotFound) {
+	raced := errors.Is(err, store.ErrExtraConflict) ||
+		errors.Is(err, store.ErrConflict) ||
+		errors.Is(err, store.ErrNotFound)
+	if raced {
 		return nil // conflict with another master; the next append triggers a retry
 	}
 	return err
@@ -196,7 +203,9 @@ func (c *chain) Entries(ctx context.Context) ([]auth.AuditEntry, error) {
 	head, _ := c.head.GetStale(ctx, headKey) // without a head, all entries count as chained
 	for i := range chained {
 		if e := &chained[i]; e.Sequence < head.Value.First {
-			e.Sequence, e.Previous, e.Hash = 0, "", ""
+			e.Sequence = 0
+			e.Previous = ""
+			e.Hash = ""
 		}
 	}
 	old, err := records.Values(ctx, c.unchained)
@@ -230,7 +239,8 @@ func (c *chain) Verify(ctx context.Context) (auth.AuditVerdict, error) {
 	before.Value.First = max(before.Value.First, after.Value.First) // old entries may have been pruned in the meantime
 	v := before.Value.Verify(entries)
 	if lost && err != nil && len(entries) > 0 {
-		v.Problems = append(v.Problems, "the audit log's head record is missing or unreadable: the next change recreates it")
+		v.Problems = append(v.Problems,
+			"the audit log's head record is missing or unreadable: the next change recreates it")
 	}
 	return v, nil
 }

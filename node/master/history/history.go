@@ -178,7 +178,8 @@ func (h *History) resume(ctx context.Context, in workload.History) (workload.His
 	if c.Value.Log == in.Log {
 		r.Boots = c.Value.Boots
 	}
-	r.Boots = workload.AddBoots(r.Boots, slices.DeleteFunc(slices.Clone(n.pending), func(e workload.Past) bool { return e.Sequence <= at }))
+	stored := func(e workload.Past) bool { return e.Sequence <= at }
+	r.Boots = workload.AddBoots(r.Boots, slices.DeleteFunc(slices.Clone(n.pending), stored))
 	return r, nil
 }
 

@@ -188,11 +188,15 @@ func (h *History) dropStored(ctx context.Context, w *pastWrite, c store.Record[p
 			return err
 		}
 		landed = func(e workload.Past) bool {
-			return slices.ContainsFunc(have, func(o workload.Past) bool { return o.At.Equal(e.At) && o.Message == e.Message })
+			return slices.ContainsFunc(have, func(o workload.Past) bool {
+				return o.At.Equal(e.At) && o.Message == e.Message
+			})
 		}
 	}
 	w.landed = slices.DeleteFunc(slices.Clone(w.entries), func(e workload.Past) bool { return !landed(e) })
-	w.entries = slices.DeleteFunc(w.entries, func(e workload.Past) bool { return landed(e) || e.Sequence > 0 && e.Sequence <= w.at })
+	w.entries = slices.DeleteFunc(w.entries, func(e workload.Past) bool {
+		return landed(e) || e.Sequence > 0 && e.Sequence <= w.at
+	})
 	return nil
 }
 
@@ -355,7 +359,8 @@ func tidyHistory(in *workload.History) error {
 		e.Kind = topology.Shorten(e.Kind)
 		e.Boot = topology.Shorten(e.Boot)
 		if len(e.Data) > maxPastData {
-			return topology.Invalidf("entry %d has %d data fields: the limit is %d", e.Sequence, len(e.Data), maxPastData)
+			return topology.Invalidf("entry %d has %d data fields: the limit is %d",
+				e.Sequence, len(e.Data), maxPastData)
 		}
 		data := e.Data
 		e.Data = nil
@@ -391,7 +396,11 @@ func (h *History) forget(ctx context.Context, fence store.Op) {
 		if h.opts.Nodes.Has(c.Key) || c.Key == clusterPast {
 			continue
 		}
-		ops := []store.Op{fence, h.opts.Nodes.Collection.OpCheck(c.Key, 0), h.cursors.Collection.OpDelete(c.Key, c.Revision)}
+		ops := []store.Op{
+			fence,
+			h.opts.Nodes.Collection.OpCheck(c.Key, 0),
+			h.cursors.Collection.OpDelete(c.Key, c.Revision),
+		}
 		if r, _ := h.important.GetStale(ctx, c.Key); r.Revision != 0 {
 			ops = append(ops, h.important.OpDelete(c.Key, r.Revision))
 		}
@@ -448,7 +457,8 @@ func (h *History) rebuild(ctx context.Context, id string, revision int64) (pastC
 
 // present returns the stored entries of a node's current log that follow the sequence number after.
 func (h *History) present(ctx context.Context, c store.Record[pastCursor], after uint64) ([]workload.Past, error) {
-	c.Value.Batches = slices.DeleteFunc(slices.Clone(c.Value.Batches), func(r pastRef) bool { return r.Number < c.Value.Began })
+	beforeStart := func(r pastRef) bool { return r.Number < c.Value.Began }
+	c.Value.Batches = slices.DeleteFunc(slices.Clone(c.Value.Batches), beforeStart)
 	// Read one batch more, because the tail may have been merged into it since the cursor was read.
 	for len(c.Value.Batches) > 1 && c.Value.Batches[1].Last <= after {
 		c.Value.Batches = c.Value.Batches[1:]
@@ -475,10 +485,12 @@ func (h *History) read(ctx context.Context, c store.Record[pastCursor], limit in
 		}
 		entries, unpackErr := unpack(b.Value.Entries)
 		if err := cmp.Or(err, unpackErr); err != nil {
-			h.opts.Logger.Error("skipping unreadable batch of node history", "node", c.Key, "last", r.Last, "error", err)
+			h.opts.Logger.Error("skipping unreadable batch of node history",
+				"node", c.Key, "last", r.Last, "error", err)
 			continue
 		}
-		if r.Last < newer.First && newer.First <= b.Value.Last { // the newer batch was merged into this one after it was read
+		if r.Last < newer.First && newer.First <= b.Value.Last {
+			// The newer batch was merged into this one after it was read.
 			out = nil
 		}
 		out = append(entries, out...)

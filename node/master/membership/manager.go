@@ -16,7 +16,12 @@ import (
 // Cluster is the part of the control plane that a Manager depends on.
 type Cluster interface {
 	// ChangeNode updates a node's record and waits until the mirror reflects the change.
-	ChangeNode(ctx context.Context, id string, change func(*topology.Node) error, opts ...store.WriteOption) (topology.Node, error)
+	ChangeNode(
+		ctx context.Context,
+		id string,
+		change func(*topology.Node) error,
+		opts ...store.WriteOption,
+	) (topology.Node, error)
 	// LastHeard returns when a node was last seen, or nil if it is currently in contact.
 	LastHeard(n topology.Node) *time.Time
 	// HasBadLinks reports whether the node has an active degraded-link alert.

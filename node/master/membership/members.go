@@ -33,7 +33,8 @@ const (
 func (m *Manager) AddMember(ctx context.Context, master, peerAddress string, lost bool) ([]string, error) {
 	if lost {
 		if err := m.opts.Store.Remove(ctx, master); err != nil {
-			return nil, fmt.Errorf("remove old store membership of %s, which lost its data: %w", m.opts.Nodes.NameOf(master), err)
+			return nil, fmt.Errorf("remove old store membership of %s, which lost its data: %w",
+				m.opts.Nodes.NameOf(master), err)
 		}
 	}
 	err := m.opts.Store.AddLearner(ctx, master, peerAddress)
@@ -132,14 +133,16 @@ func (o *leaderTerm) reconcile(ctx context.Context) (again time.Duration, err er
 func (o *leaderTerm) updateSeats(ctx context.Context, peers []store.Peer) error {
 	for _, r := range o.m.opts.Nodes.All() {
 		seat := seatOf(r.Value, peers)
-		older := r.Value.FormatOf != "" && r.Value.FormatOf != r.Value.Version // an older master on the node itself wrote the record
+		// An older master on the node itself wrote the record.
+		older := r.Value.FormatOf != "" && r.Value.FormatOf != r.Value.Version
 		if seat == r.Value.Seat && !older {
 			continue
 		}
 		_, err := o.m.opts.Cluster.ChangeNode(ctx, r.Key, func(n *topology.Node) error {
 			n.Seat = seat
 			if older {
-				n.Format, n.FormatOf = 0, n.Version
+				n.Format = 0
+				n.FormatOf = n.Version
 			}
 			return nil
 		}, store.WithTerm(o.term))
@@ -158,7 +161,8 @@ func seatOf(n topology.Node, peers []store.Peer) topology.Seat {
 		return topology.SeatVoter
 	case i >= 0 && peers[i].Started:
 		return topology.SeatStandby
-	case i >= 0, n.Role == topology.RoleMaster && n.Status != topology.StatusPending && n.Status != topology.StatusTerminating:
+	case i >= 0,
+		n.Role == topology.RoleMaster && n.Status != topology.StatusPending && n.Status != topology.StatusTerminating:
 		return topology.SeatJoining
 	}
 	return topology.SeatNone
@@ -255,11 +259,15 @@ func (m *Manager) SetRole(ctx context.Context, id string, role topology.Role) (n
 			return nil
 		}
 		if n.Status != topology.StatusReady && (role == topology.RoleMaster || !n.Lost()) {
-			return fmt.Errorf("make node %s a %s: %w: the node is %s but must be Ready: run `piccolo status` for details", n.Name, role, topology.ErrTransition, n.Status)
+			return fmt.Errorf(
+				"make node %s a %s: %w: the node is %s but must be Ready: run `piccolo status` for details",
+				n.Name, role, topology.ErrTransition, n.Status)
 		}
 		if role == topology.RoleMaster {
 			if n.TunnelIP != "" {
-				return fmt.Errorf("make node %s a master: %w: the node is behind a router, but a master must be reachable from all nodes", n.Name, topology.ErrTransition)
+				return fmt.Errorf("make node %s a master: %w: "+
+					"the node is behind a router, but a master must be reachable from all nodes",
+					n.Name, topology.ErrTransition)
 			}
 			if err := m.opts.Cluster.CheckMasterFormat(*n); err != nil {
 				return fmt.Errorf("make node %s a master: %w", n.Name, err)
@@ -302,13 +310,16 @@ func (m *Manager) mayStaySub(n topology.Node) error {
 	if n.Role != topology.RoleMaster || n.Labels[topology.MasterEligible] != "true" || len(left) >= config.Masters {
 		return nil
 	}
-	return fmt.Errorf("make node %s a sub: %w: the cluster is configured for %d masters and would promote the node again: first run `piccolo node label %s %s-`, or lower `masters` with `piccolo topology apply`",
+	return fmt.Errorf("make node %s a sub: %w: "+
+		"the cluster is configured for %d masters and would promote the node again: "+
+		"first run `piccolo node label %s %s-`, or lower `masters` with `piccolo topology apply`",
 		n.Name, topology.ErrTransition, config.Masters, n.Name, topology.MasterEligible)
 }
 
 // withRole sets n's role. reason is empty if the user requested the change.
 func withRole(n *topology.Node, role topology.Role, reason string) {
-	n.Role, n.RoleReason = role, reason
+	n.Role = role
+	n.RoleReason = reason
 	if role == topology.RoleMaster {
 		n.Seat = topology.SeatJoining
 	}
@@ -332,9 +343,17 @@ func (m *Manager) PublishRole(old, new topology.Node) {
 				voters++
 			}
 		}
-		m.opts.LogEvent(workload.Event{Kind: "MasterVotes", Node: new.Name, Message: fmt.Sprintf("became a voter (voting masters: %d)", voters)})
+		m.opts.LogEvent(workload.Event{
+			Kind:    "MasterVotes",
+			Node:    new.Name,
+			Message: fmt.Sprintf("became a voter (voting masters: %d)", voters),
+		})
 	case new.Seat == topology.SeatStandby:
-		m.opts.LogEvent(workload.Event{Kind: "MasterFollows", Node: new.Name, Message: "became a standby: it has all data but no vote"})
+		m.opts.LogEvent(workload.Event{
+			Kind:    "MasterFollows",
+			Node:    new.Name,
+			Message: "became a standby: it has all data but no vote",
+		})
 	}
 	if new.Role == topology.RoleMaster && old.IP != "" && new.IP != old.IP {
 		m.opts.LogEvent(workload.Event{
@@ -381,11 +400,17 @@ func (m *Manager) MayRemove(ctx context.Context, n topology.Node) (rest []store.
 	case !votes:
 		return nil, nil
 	case left == 0 && standby != "":
-		return nil, fmt.Errorf("remove master %s: %w: its standby %s has no vote: add a third master first (`piccolo node promote NODE`)", n.Name, topology.ErrNeeded, standby)
+		return nil, fmt.Errorf(
+			"remove master %s: %w: its standby %s has no vote: add a third master first (`piccolo node promote NODE`)",
+			n.Name, topology.ErrNeeded, standby)
 	case left == 0:
-		return nil, fmt.Errorf("remove master %s: %w: it has the only copy of the cluster's data: add two more masters first, or run `systemctl stop piccolo && piccolo reset` on it to delete the cluster", n.Name, topology.ErrNeeded)
+		return nil, fmt.Errorf("remove master %s: %w: it has the only copy of the cluster's data: "+
+			"add two more masters first, or run `systemctl stop piccolo && piccolo reset` on it to delete the cluster",
+			n.Name, topology.ErrNeeded)
 	case reached <= left/2:
-		return nil, fmt.Errorf("remove master %s: %w: of the %d other voters, only %d can be reached and quorum requires %d: bring the others back online first", n.Name, topology.ErrNeeded, left, reached, left/2+1)
+		return nil, fmt.Errorf("remove master %s: %w: "+
+			"of the %d other voters, only %d can be reached and quorum requires %d: bring the others back online first",
+			n.Name, topology.ErrNeeded, left, reached, left/2+1)
 	}
 	return rest, nil
 }
@@ -417,7 +442,8 @@ func (o *leaderTerm) demoteSecondVoter(ctx context.Context, peers []store.Peer) 
 		return pairPause, nil
 	}
 	o.pair = time.Time{}
-	o.m.opts.Logger.Info("demoting second master to standby: a two-master cluster has one voter", "node", o.m.opts.Nodes.NameOf(second))
+	o.m.opts.Logger.Info("demoting second master to standby: a two-master cluster has one voter",
+		"node", o.m.opts.Nodes.NameOf(second))
 	if err := o.m.opts.Store.Remove(ctx, second); err != nil {
 		return 0, fmt.Errorf("make %s a standby: %w", o.m.opts.Nodes.NameOf(second), err)
 	}
@@ -463,7 +489,8 @@ func (o *leaderTerm) moveMember(ctx context.Context, peers []store.Peer) (moved 
 		switch err := o.m.opts.Store.Move(ctx, p.Name, to); {
 		case errors.Is(err, store.ErrQuorumAtRisk):
 			// Until then the master can still dial the others, which is enough. Retry when the missing voters are back.
-			o.m.opts.Logger.Debug("master address change deferred until more masters are reachable", "node", n.Value.Name, "address", to, "error", err)
+			o.m.opts.Logger.Debug("master address change deferred until more masters are reachable",
+				"node", n.Value.Name, "address", to, "error", err)
 			moved = true
 			continue
 		case errors.Is(err, store.ErrConflict):
@@ -491,7 +518,8 @@ func (m *Manager) releaseAddress(ctx context.Context, peers []store.Peer, addres
 	if err != nil || ok && n.Value.IP == host && answers(holder) {
 		return why
 	}
-	m.opts.Logger.Info("master's address now belongs to another master", "node", m.opts.Nodes.NameOf(holder.Name), "address", address)
+	m.opts.Logger.Info("master's address now belongs to another master",
+		"node", m.opts.Nodes.NameOf(holder.Name), "address", address)
 	err = m.opts.Store.Displace(ctx, holder.Name)
 	if errors.Is(err, store.ErrQuorumAtRisk) {
 		return nil // retried later; see moveMember

@@ -111,7 +111,8 @@ func (o *leaderTerm) demoteOutdated(ctx context.Context) (did bool, err error) {
 		if _, err := o.m.MayRemove(ctx, n); err != nil {
 			continue
 		}
-		return true, o.assignRole(ctx, n.ID, topology.RoleSub, why.Error(), func(n topology.Node) bool { return outdated(n) != nil })
+		stillOutdated := func(n topology.Node) bool { return outdated(n) != nil }
+		return true, o.assignRole(ctx, n.ID, topology.RoleSub, why.Error(), stillOutdated)
 	}
 	return false, nil
 }
@@ -134,7 +135,9 @@ func (o *leaderTerm) abandonPromotion(ctx context.Context, n topology.Node) erro
 		return fmt.Errorf("cancel promotion of master %s: %w", n.Name, err)
 	}
 	o.joiners.Failed(n.ID)
-	reason := fmt.Sprintf("the node did not join the masters within %s; check its log (journalctl --namespace +piccolo -u piccolo)", topology.Roughly(o.m.opts.SeatLimit))
+	reason := fmt.Sprintf(
+		"the node did not join the masters within %s; check its log (journalctl --namespace +piccolo -u piccolo)",
+		topology.Roughly(o.m.opts.SeatLimit))
 	err := o.assignRole(ctx, n.ID, topology.RoleSub, reason, func(n topology.Node) bool {
 		return n.Role == topology.RoleMaster && n.Seat == topology.SeatJoining
 	})
@@ -143,7 +146,13 @@ func (o *leaderTerm) abandonPromotion(ctx context.Context, n topology.Node) erro
 }
 
 // assignRole sets a node's role if still holds for the node. Otherwise it triggers another reconciliation.
-func (o *leaderTerm) assignRole(ctx context.Context, id string, role topology.Role, reason string, still func(topology.Node) bool) error {
+func (o *leaderTerm) assignRole(
+	ctx context.Context,
+	id string,
+	role topology.Role,
+	reason string,
+	still func(topology.Node) bool,
+) error {
 	_, err := o.m.opts.Cluster.ChangeNode(ctx, id, func(n *topology.Node) error {
 		if !still(*n) {
 			return fmt.Errorf("make node %s a %s: %w", n.Name, role, errOvertaken)

@@ -52,7 +52,12 @@ type position struct {
 
 // New returns a mirror of the collection at prefix. kind tags its values on disk. changed is called after each change,
 // in store order. old is nil for a created row and new is nil for a deleted one.
-func New[T any](s *store.Member, logger *slog.Logger, prefix, kind string, changed func(key string, old, new *T)) *Table[T] {
+func New[T any](
+	s *store.Member,
+	logger *slog.Logger,
+	prefix, kind string,
+	changed func(key string, old, new *T),
+) *Table[T] {
 	c := store.NewCollection[T](s, prefix, kind)
 	at := newPosition(logger, prefix)
 	at.requestProgress = c.TellProgress
@@ -313,7 +318,14 @@ const putTries = 3
 // Put writes the value that next computes from the current row, unless it is unchanged. It replaces an unreadable row.
 // The write succeeds only if the fences hold: callers that store per-node data fence on the node's record, so that a
 // concurrent removal leaves no orphan. Put waits for the mirror, then returns the row's revision and whether it wrote.
-func Put[T any](ctx context.Context, t *Table[T], key string, next func(have T) T, fences []store.Op, opts ...store.WriteOption) (int64, bool, error) {
+func Put[T any](
+	ctx context.Context,
+	t *Table[T],
+	key string,
+	next func(have T) T,
+	fences []store.Op,
+	opts ...store.WriteOption,
+) (int64, bool, error) {
 	have, ok := t.Get(key)
 	for try := 1; ; try++ {
 		value := next(have.Value)
@@ -324,7 +336,8 @@ func Put[T any](ctx context.Context, t *Table[T], key string, next func(have T) 
 		if same, err := json.Marshal(have.Value); ok && err == nil && bytes.Equal(same, want) {
 			return have.Revision, false, t.Wait(ctx, have.Revision)
 		}
-		revision, err := t.store.Commit(ctx, append(slices.Clone(fences), t.OpPut(key, have.Revision, value, opts...))...)
+		put := t.OpPut(key, have.Revision, value, opts...)
+		revision, err := t.store.Commit(ctx, append(slices.Clone(fences), put)...)
 		if err == nil {
 			return revision, true, t.Wait(ctx, revision)
 		}

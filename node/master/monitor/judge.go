@@ -63,7 +63,10 @@ func (j *stateJudge) alive(id string) {
 	v := j.verdicts[id]
 	j.mu.Unlock()
 	if (v.unreachable || v.missed) && j.leader.m.opts.Cluster.MayReturn(id) {
-		j.setVerdict(id, func(v *verdict) { v.unreachable, v.missed = false, false })
+		j.setVerdict(id, func(v *verdict) {
+			v.unreachable = false
+			v.missed = false
+		})
 		return
 	}
 	j.dirty.Add(id)
@@ -103,7 +106,8 @@ func (j *stateJudge) run(ctx context.Context) error {
 				if errors.Is(err, store.ErrDeposed) {
 					return err
 				}
-				j.leader.m.opts.Logger.Warn("cannot write node state, retrying", "node", j.leader.m.opts.Nodes.NameOf(id), "error", err)
+				j.leader.m.opts.Logger.Warn("cannot write node state, retrying",
+					"node", j.leader.m.opts.Nodes.NameOf(id), "error", err)
 				j.dirty.Add(id)
 				failed = true
 			}

@@ -134,7 +134,9 @@ func (m *Manager) brokenLinks() map[string][]topology.Link {
 		}
 	}
 	for id := range now {
-		lean.SortFunc(now[id], func(a, b topology.Link) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
+		lean.SortFunc(now[id], func(a, b topology.Link) int {
+			return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
+		})
 	}
 	return now
 }
@@ -183,7 +185,9 @@ func (m *Manager) faultOfLinks() map[string][]topology.Link {
 	}
 	out := map[string][]topology.Link{}
 	for len(ids) > 0 {
-		worst := slices.MaxFunc(ids, func(a, b string) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(b, a)) })
+		worst := slices.MaxFunc(ids, func(a, b string) int {
+			return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(b, a))
+		})
 		n, _ := m.opts.Nodes.Get(worst)
 		ids = slices.DeleteFunc(ids, func(id string) bool { return id == worst })
 		for _, l := range m.links.of(worst) {

@@ -47,7 +47,12 @@ type Cluster interface {
 	// Facts returns the facts that the node itself has reported.
 	Facts(n topology.Node) topology.Facts
 	// ChangeNode updates a node's record and waits until the mirror reflects the change.
-	ChangeNode(ctx context.Context, id string, change func(*topology.Node) error, opts ...store.WriteOption) (topology.Node, error)
+	ChangeNode(
+		ctx context.Context,
+		id string,
+		change func(*topology.Node) error,
+		opts ...store.WriteOption,
+	) (topology.Node, error)
 	// End removes a node whose approval timed out or that has finished terminating.
 	End(ctx context.Context, n topology.Node, fence store.Op) error
 	// MayReturn reports whether a lost node may be marked as recovered now. It rate-limits flapping nodes to reduce
@@ -120,7 +125,8 @@ type leaderTerm struct {
 // Lead updates node states until ctx is done or the term ends.
 func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	o := &leaderTerm{m: m, term: term}
-	o.judge, o.monitor = newStateJudge(o), newMonitor(o)
+	o.judge = newStateJudge(o)
+	o.monitor = newMonitor(o)
 	m.term.Store(o)
 	defer m.term.Store(nil)
 	m.Rewired() // this master now owns the link alerts

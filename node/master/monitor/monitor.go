@@ -194,8 +194,8 @@ func (mo *monitor) examine(ctx context.Context, s suspicion) (next string) {
 	return next
 }
 
-// examineSelf judges the leader's own node. It is never unreachable, but its agent can stop sending heartbeats. An expired
-// lease does not prove that: it also expires on a full disk, or while the master is restarting or suspended.
+// examineSelf judges the leader's own node. It is never unreachable, but its agent can stop sending heartbeats. An
+// expired lease does not prove that: it also expires on a full disk, or while the master is restarting or suspended.
 func (mo *monitor) examineSelf(ctx context.Context, n topology.Node, s suspicion) (next string) {
 	if s.source != "lease" || mo.m.opts.Leases.Has(n.ID) {
 		return ""
@@ -223,7 +223,8 @@ func (mo *monitor) confirm(ctx context.Context, n topology.Node, s suspicion) (n
 		return "return" // gossip would not report its failure yet
 	case err == nil:
 	case errors.Is(err, gossip.ErrDegraded): // gossip reports the broken link
-		if mo.m.mayTunnel(n) && mo.m.opts.Sessions.Here(n.ID) && <-answered { // the node reaches this master, so a tunnel may work
+		if mo.m.mayTunnel(n) && mo.m.opts.Sessions.Here(n.ID) && <-answered {
+			// The node reaches this master, so a tunnel may work.
 			mo.m.links.setMute(n.ID, true)
 			wake.Up(mo.gone)
 		}
@@ -231,7 +232,8 @@ func (mo *monitor) confirm(ctx context.Context, n topology.Node, s suspicion) (n
 		return ""
 	case errors.Is(err, gossip.ErrNoPath), errors.Is(err, gossip.ErrNotRunning):
 		// This master's own link is down or it was stalled, so the result is inconclusive.
-		mo.m.opts.Logger.Debug("cannot confirm a suspicion: this master has no network path", "node", n.Name, "error", err)
+		mo.m.opts.Logger.Debug("cannot confirm a suspicion: this master has no network path",
+			"node", n.Name, "error", err)
 		return "session"
 	case <-answered: // alive, but a firewall or another device at its address blocks gossip
 		mo.m.links.setMute(n.ID, true)
@@ -399,7 +401,8 @@ func (mo *monitor) watchReturns(ctx context.Context) {
 // reachable; it takes a heartbeat to show that the node has a master again.
 func (mo *monitor) pingLost(ctx context.Context, n topology.Node) {
 	answered := make(chan bool, 1)
-	go func() { answered <- mo.m.opts.Sessions.Attached(n.ID) && mo.m.opts.Sessions.Answers(ctx, n.ID) }() // bounded by pingTimeout
+	// This goroutine exits within pingTimeout.
+	go func() { answered <- mo.m.opts.Sessions.Attached(n.ID) && mo.m.opts.Sessions.Answers(ctx, n.ID) }()
 	meshed := mo.m.opts.Prober.PingOnce(ctx, n.ID, n.GossipAddress()) == nil
 	if meshed {
 		mo.m.links.setMute(n.ID, false)
@@ -439,7 +442,8 @@ func (mo *monitor) useTunnel(ctx context.Context, n topology.Node) {
 		return
 	}
 	if ip, _ := mo.m.opts.Cluster.TunnelIP(n.ID); ip != "" && ip != n.TunnelIP {
-		mo.m.opts.Logger.Info("node is unreachable at its address, switching to its tunnel", "node", n.Name, "address", n.IP, "tunnel", ip)
+		mo.m.opts.Logger.Info("node is unreachable at its address, switching to its tunnel",
+			"node", n.Name, "address", n.IP, "tunnel", ip)
 		mo.setTunnelIP(ctx, n, ip)
 	}
 	if mute > tunnelTime {

@@ -87,11 +87,12 @@ func (c *core) Remove(ctx context.Context, key string) error {
 	return err
 }
 
-// NotFound returns the error for a record that does not exist or that the caller may not see. It wraps store.ErrNotFound.
+// NotFound returns the error for a record that does not exist or that the caller may not see. It wraps
+// store.ErrNotFound.
 func (c *core) NotFound(key string) error { return c.kind.notFound(key) }
 
-// admit checks a transaction against the kind, and returns the conditions under which the result holds. Only new records
-// are checked, so that neither an old master nor a reached limit blocks a failover.
+// admit checks a transaction against the kind, and returns the conditions under which the result holds. Only new
+// records are checked, so that neither an old master nor a reached limit blocks a failover.
 func (c *core) admit(ctx context.Context, writes []Write) ([]store.Op, error) {
 	count := map[effect]int{}
 	for _, w := range writes {

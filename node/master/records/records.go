@@ -10,7 +10,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Readable returns the readable records of a collection in key order, and the store's revision. It skips damaged records.
+// Readable returns the readable records of a collection in key order, and the store's revision. It skips damaged
+// records.
 func Readable[T any](ctx context.Context, c *store.Collection[T]) ([]store.Record[T], int64, error) {
 	rows, revision, err := c.List(ctx)
 	if errors.Is(err, store.ErrUnreadable) {
@@ -53,8 +54,8 @@ type Kind struct {
 	// else that is limited. Full is the hint for a reached limit, and defaults to List.
 	Limit int
 	Full  string
-	// Unplanned declares that no plan depends on the records. Otherwise each change of a Set causes a schedule, and rejects
-	// the plans that were computed before it.
+	// Unplanned declares that no plan depends on the records. Otherwise each change of a Set causes a schedule, and
+	// rejects the plans that were computed before it.
 	Unplanned bool
 }
 

@@ -65,9 +65,15 @@ func (d *Direct[T]) Put(key string, revision int64, value T, opts ...store.Write
 	return d.put(revision, mirror.OpPut(d.typed, key, revision, value, opts...))
 }
 
-// Save creates or replaces a record for a request. If check is not nil, it is called with each record under another key,
-// and an error from it cancels the write. The checks and the write are atomic.
-func (d *Direct[T]) Save(ctx context.Context, key string, value T, check func(other T) error, opts ...store.WriteOption) error {
+// Save creates or replaces a record for a request. If check is not nil, it is called with each record under another
+// key, and an error from it cancels the write. The checks and the write are atomic.
+func (d *Direct[T]) Save(
+	ctx context.Context,
+	key string,
+	value T,
+	check func(other T) error,
+	opts ...store.WriteOption,
+) error {
 	var untyped func(any) error
 	if check != nil {
 		untyped = func(other any) error { return check(other.(T)) }
@@ -77,7 +83,13 @@ func (d *Direct[T]) Save(ctx context.Context, key string, value T, check func(ot
 
 // Update changes an existing record, and reports whether it differed. After a conflict it calls change again with the
 // newest value. See [store.Collection.Modify].
-func (d *Direct[T]) Update(ctx context.Context, w Writer, key string, change func(*T) error, opts ...store.WriteOption) (bool, error) {
+func (d *Direct[T]) Update(
+	ctx context.Context,
+	w Writer,
+	key string,
+	change func(*T) error,
+	opts ...store.WriteOption,
+) (bool, error) {
 	revision, changed, err := d.typed.Modify(ctx, key, change, w.Options(opts...)...)
 	if err != nil {
 		return false, err
@@ -85,8 +97,8 @@ func (d *Direct[T]) Update(ctx context.Context, w Writer, key string, change fun
 	return changed, d.await(ctx, revision)
 }
 
-// Set is a Direct with a mirror, which serves reads from memory. The values that those reads return are shared, and must
-// not be modified.
+// Set is a Direct with a mirror, which serves reads from memory. The values that those reads return are shared, and
+// must not be modified.
 type Set[T any] struct {
 	*Direct[T]
 	table    *mirror.Table[T]

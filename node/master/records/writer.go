@@ -9,7 +9,8 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-// Write is a change or a condition in a transaction. It reaches the store only through a Writer, which enforces its Kind.
+// Write is a change or a condition in a transaction. It reaches the store only through a Writer, which enforces its
+// Kind.
 type Write struct {
 	of     *core
 	effect effect

@@ -154,7 +154,11 @@ func (s *Sessions) All() []*Session {
 }
 
 // ask sends a query over the node's session and waits for the reply until ctx is done.
-func (s *Sessions) ask(ctx context.Context, id string, question func(number uint64) workload.Notice) (workload.Answer, error) {
+func (s *Sessions) ask(
+	ctx context.Context,
+	id string,
+	question func(number uint64) workload.Notice,
+) (workload.Answer, error) {
 	open := s.Get(id)
 	if open == nil {
 		return workload.Answer{}, ErrNotAttached
@@ -249,7 +253,8 @@ func (s *Session) Late(r *workload.Report, cost int) *workload.Report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.report
-	s.report, s.cost = r, cost
+	s.report = r
+	s.cost = cost
 	return old
 }
 
@@ -318,7 +323,9 @@ func (s *Session) Said(instances []workload.InstanceStatus) {
 func (s *Session) Runs(instance string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.instances, func(i workload.InstanceStatus) bool { return i.ID == instance && i.State.Runs() })
+	return slices.ContainsFunc(s.instances, func(i workload.InstanceStatus) bool {
+		return i.ID == instance && i.State.Runs()
+	})
 }
 
 // Hold schedules a request for the node to store a backup.

@@ -35,7 +35,8 @@ func newStreams() *streams { return &streams{peers: map[string]int{}} }
 func (s *streams) enter() (leave func(), err error) {
 	if s.all.Add(1) > maxStreams {
 		s.all.Add(-1)
-		return nil, fmt.Errorf("%w: too many open streams on this master: the limit is %d", topology.ErrTooOften, maxStreams)
+		return nil, fmt.Errorf("%w: too many open streams on this master: the limit is %d",
+			topology.ErrTooOften, maxStreams)
 	}
 	return sync.OnceFunc(func() { s.all.Add(-1) }), nil
 }
@@ -45,7 +46,8 @@ func (s *streams) through(master string) (leave func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.peers[master] >= maxPeerStreams {
-		return nil, fmt.Errorf("%w: too many streams relayed through the node's master: the limit is %d", topology.ErrTooOften, maxPeerStreams)
+		return nil, fmt.Errorf("%w: too many streams relayed through the node's master: the limit is %d",
+			topology.ErrTooOften, maxPeerStreams)
 	}
 	s.peers[master]++
 	return sync.OnceFunc(func() {
@@ -122,7 +124,8 @@ func (s *Session) openStream(ctx context.Context, id uint64, r workload.StreamRe
 	}
 	if !s.Post(workload.Notice{Open: &workload.Open{ID: id, Request: r}}) {
 		s.opens.forget(id)
-		return nil, fmt.Errorf("%w: too many pending requests to the node: the limit is %d", topology.ErrTooOften, maxQueries)
+		return nil, fmt.Errorf("%w: too many pending requests to the node: the limit is %d",
+			topology.ErrTooOften, maxQueries)
 	}
 	timer := time.NewTimer(openTimeout)
 	defer timer.Stop()
@@ -149,7 +152,8 @@ func (o *pendingStreams) expect(id uint64) (<-chan workload.Wire, error) {
 	case o.over:
 		return nil, ErrAway
 	case len(o.waiting)+len(o.live) >= maxNodeStreams:
-		return nil, fmt.Errorf("%w: too many open streams to the node: the limit is %d", topology.ErrTooOften, maxNodeStreams)
+		return nil, fmt.Errorf("%w: too many open streams to the node: the limit is %d",
+			topology.ErrTooOften, maxNodeStreams)
 	case o.waiting == nil:
 		o.waiting = map[uint64]chan workload.Wire{}
 		o.live = map[uint64]workload.Wire{}
@@ -190,7 +194,8 @@ func (o *pendingStreams) forget(id uint64) {
 // end closes all streams and rejects new ones.
 func (o *pendingStreams) end() {
 	o.mu.Lock()
-	live, waiting := o.live, o.waiting
+	live := o.live
+	waiting := o.waiting
 	o.live = nil
 	o.waiting = nil
 	o.over = true

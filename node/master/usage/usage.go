@@ -56,7 +56,11 @@ func (h *History) subject(key string) *subject {
 	}
 	s := &subject{figures: map[string][]ring{}}
 	all := workload.UsageFigures()
-	rings := []ring{{step: 10 * time.Second, most: 360}, {step: time.Minute, most: 1440}, {step: time.Hour, most: 31 * 24}}
+	rings := []ring{
+		{step: 10 * time.Second, most: 360},
+		{step: time.Minute, most: 1440},
+		{step: time.Hour, most: 31 * 24},
+	}
 	figures := all[:]
 	service := strings.Contains(key, "/")
 	if service {
@@ -111,9 +115,11 @@ func (h *History) Record(id string, u topology.Usage, at time.Duration) {
 	}
 	values := [...]float64{
 		u.CPUPercent, u.Load1, float64(u.MemoryUsed), u.DiskUsedPercent, temperature,
-		rate(u.NetworkReceived, n.usage.NetworkReceived), rate(u.NetworkSent, n.usage.NetworkSent), rate(u.DeviceWritten, n.usage.DeviceWritten),
+		rate(u.NetworkReceived, n.usage.NetworkReceived), rate(u.NetworkSent, n.usage.NetworkSent),
+		rate(u.DeviceWritten, n.usage.DeviceWritten),
 	}
-	n.usage, n.at = u, at
+	n.usage = u
+	n.at = at
 	for i, name := range workload.UsageFigures() {
 		n.add(name, values[i], at)
 	}
@@ -170,7 +176,9 @@ func (h *History) Since(key string, span, at time.Duration, now time.Time) workl
 		return out
 	}
 	rings := s.figures["cpu_percent"] // all metrics of a subject cover the same steps
-	level := slices.IndexFunc(rings, func(r ring) bool { return span <= r.step*time.Duration(r.most) || r.step == time.Hour })
+	level := slices.IndexFunc(rings, func(r ring) bool {
+		return span <= r.step*time.Duration(r.most) || r.step == time.Hour
+	})
 	r := rings[level]
 	if len(r.values) == 0 {
 		return out

@@ -62,7 +62,13 @@ func validTexts(pairs ...string) error {
 }
 
 func validPlatform(p topology.Platform) error {
-	return validTexts("platform.os", p.OS, "platform.arch", p.Arch, "platform.variant", p.Variant, "platform.kernel", p.Kernel, "platform.model", p.Model)
+	return validTexts(
+		"platform.os", p.OS,
+		"platform.arch", p.Arch,
+		"platform.variant", p.Variant,
+		"platform.kernel", p.Kernel,
+		"platform.model", p.Model,
+	)
 }
 
 func validResources(r topology.Resources) error {
@@ -129,12 +135,14 @@ func tidyHeld(h *workload.Held) error {
 func Report(r workload.Report) (workload.Report, error) {
 	switch {
 	case len(r.Containers) > maxContainers:
-		return r, topology.Invalidf("too many containers in report (%d): the limit is %d", len(r.Containers), maxContainers)
+		return r, topology.Invalidf("too many containers in report (%d): the limit is %d",
+			len(r.Containers), maxContainers)
 	case len(r.Alerts) > maxNodeAlerts:
 		return r, topology.Invalidf("too many alerts in report (%d): the limit is %d", len(r.Alerts), maxNodeAlerts)
 	}
 	for name, b := range r.Features {
-		if len(r.Features) > maxFeatures || validText("feature", name) != nil || len(b) > workload.MaxFeatureBytes || !json.Valid(b) {
+		if len(r.Features) > maxFeatures || validText("feature", name) != nil ||
+			len(b) > workload.MaxFeatureBytes || !json.Valid(b) {
 			return r, topology.Invalidf("invalid report of feature %q", topology.Shorten(name))
 		}
 	}
@@ -180,7 +188,10 @@ func tidyContainer(c *workload.Container) {
 	for _, s := range []*string{&c.ID, &c.Name, &c.Image, &c.State, &c.Health} {
 		*s = tidy(*s, maxString)
 	}
-	c.Node, c.NodeName, c.Stats = "", "", nil // set by the master that serves the request
+	// The master that serves the request sets these fields.
+	c.Node = ""
+	c.NodeName = ""
+	c.Stats = nil
 	c.Ports = slices.Clone(c.Ports[:min(len(c.Ports), maxContainerPorts)])
 	for i := range c.Ports {
 		c.Ports[i].HostIP = tidy(c.Ports[i].HostIP, maxString)
@@ -227,10 +238,12 @@ func Registration(r workload.Registration) error {
 		return topology.Invalidf("invalid role %q: use sub or master", topology.Shorten(string(r.Role)))
 	}
 	texts := validTexts("hostname", r.Hostname, "version", r.Version, "machine_id", r.MachineID)
-	if err := cmp.Or(validAddress("ip_address", r.IP), texts, validPlatform(r.Platform), validResources(r.Resources)); err != nil {
+	address := validAddress("ip_address", r.IP)
+	if err := cmp.Or(address, texts, validPlatform(r.Platform), validResources(r.Resources)); err != nil {
 		return err
 	}
-	if err := validTexts("hardware.serial", r.Hardware.Serial, "hardware.macs", strings.Join(r.Hardware.MACs, " ")); err != nil {
+	macs := strings.Join(r.Hardware.MACs, " ")
+	if err := validTexts("hardware.serial", r.Hardware.Serial, "hardware.macs", macs); err != nil {
 		return err
 	}
 	if len(r.Readiness) > maxFindings {
@@ -244,7 +257,8 @@ func Registration(r workload.Registration) error {
 		return topology.Invalidf("credentials.csr: %w", err)
 	}
 	if id != r.NodeID {
-		return topology.Invalidf("node_id %q is not the id of the key in credentials.csr (%s)", topology.Shorten(r.NodeID), id)
+		return topology.Invalidf("node_id %q is not the id of the key in credentials.csr (%s)",
+			topology.Shorten(r.NodeID), id)
 	}
 	return nil
 }
@@ -288,7 +302,16 @@ func validWork(r workload.Report) error {
 		}
 	}
 	for _, i := range r.Instances {
-		if err := validTexts("instance id", i.ID, "app", i.App, "service", i.Service, "slot", i.Slot, "state", string(i.State), "container", i.Container, "homes", i.Homes); err != nil {
+		err := validTexts(
+			"instance id", i.ID,
+			"app", i.App,
+			"service", i.Service,
+			"slot", i.Slot,
+			"state", string(i.State),
+			"container", i.Container,
+			"homes", i.Homes,
+		)
+		if err != nil {
 			return err
 		}
 	}
