@@ -33,7 +33,8 @@ func (l localWork) Act(app string, services []string, do workload.LocalAction) (
 type recorder struct{ d *daemon }
 
 func (r recorder) Record(e auth.AuditEntry) {
-	r.d.opts.Logger.Info("local action", "by", e.Principal, "action", e.Action, "what", e.Resource, "outcome", e.Outcome)
+	r.d.opts.Logger.Info("local action",
+		"by", e.Principal, "action", e.Action, "what", e.Resource, "outcome", e.Outcome)
 	r.d.keepAudit(e)
 }
 
@@ -41,11 +42,11 @@ func (r recorder) Record(e auth.AuditEntry) {
 type networking struct {
 	*paths.Paths
 	network *network.Network
-	hears   func(id string) bool
+	isAlive func(id string) bool
 	self    string
 }
 
-func (n networking) Hears(id string) bool { return id == n.self || n.hears(id) }
+func (n networking) Hears(id string) bool { return id == n.self || n.isAlive(id) }
 
 func (n networking) Network() (workload.ClusterNetwork, func(workload.Endpoint) bool) {
 	s := n.network.State()
@@ -127,7 +128,8 @@ func (k *knowledge) Nodes() []topology.Node {
 // withDiskPressure marks a master as under disk pressure when its disk is too full to store that status.
 func withDiskPressure(n topology.Node, since time.Time) topology.Node {
 	if n.Status == topology.StatusReady {
-		n.Status, n.StatusSince = topology.StatusNotReady, since
+		n.Status = topology.StatusNotReady
+		n.StatusSince = since
 	}
 	n.Reasons = n.Reasons.With(topology.ReasonDiskPressure)
 	return n

@@ -21,7 +21,8 @@ func (d *daemon) api() string { return workload.HostPort(d.address.Get().String(
 func (d *daemon) gossipIP(v workload.View) netip.Addr {
 	own := d.address.Get()
 	for _, n := range v.Nodes {
-		if n.ID == d.m.ID && n.TunnelIP != "" && n.IP == own.String() { // a different IP means that the view is outdated
+		// A different IP means that the view is outdated.
+		if n.ID == d.m.ID && n.TunnelIP != "" && n.IP == own.String() {
 			if at := n.GossipAddress(); at.IsValid() {
 				return at.Addr()
 			}
@@ -46,7 +47,9 @@ func (d *daemon) oneOfMasters() bool {
 	if d.m.Role != topology.RoleMaster {
 		return false
 	}
-	return slices.ContainsFunc(d.agent.View().Nodes, func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.ID != d.m.ID })
+	return slices.ContainsFunc(d.agent.View().Nodes, func(n topology.Node) bool {
+		return n.Role == topology.RoleMaster && n.ID != d.m.ID
+	})
 }
 
 // announceNewAddress propagates a change of this node's address. It logs errors and continues; the next start retries.
@@ -95,7 +98,8 @@ func (d *daemon) announceSelf(ctx context.Context) error {
 		return nil
 	}
 	return mdns.Announce(ctx, d.announcement, d.announce, func(err error) {
-		d.opts.Logger.Warn("cannot announce this master on the local network; pass its address to `piccolo join`", "error", err)
+		d.opts.Logger.Warn("cannot announce this master on the local network; pass its address to `piccolo join`",
+			"error", err)
 	})
 }
 

@@ -88,8 +88,14 @@ func (d *daemon) buildIdentity(context.Context) error {
 // buildFailover decides whether this node uses its store.
 func (d *daemon) buildFailover(ctx context.Context) error {
 	d.links = masterconn.New(masterconn.Options{
-		Member: d.m, Source: d.source, Identity: d.ident, Clock: d.clock, Version: d.opts.Version, Logger: d.opts.Logger,
-		OnAttached: d.address.Attached, OnSilence: func() { d.agent.CheckMaster() },
+		Member:     d.m,
+		Source:     d.source,
+		Identity:   d.ident,
+		Clock:      d.clock,
+		Version:    d.opts.Version,
+		Logger:     d.opts.Logger,
+		OnAttached: d.address.Attached,
+		OnSilence:  func() { d.agent.CheckMaster() },
 	})
 	if d.m.Role == topology.RoleMaster {
 		if err := d.openSnapshots(); err != nil {
@@ -150,8 +156,15 @@ func (d *daemon) buildMesh(context.Context) error {
 			meta.API = netip.AddrPortFrom(at, uint16(d.m.APIPort))
 		}
 		return gossip.New(gossip.Options{
-			ID: d.m.ID, Bind: machine.AnyAddress(port), Advertise: netip.AddrPortFrom(at, port),
-			Keyring: keyring, Profile: profile, Meta: meta, Hear: d.onMessage, Network: d.opts.Network, Logger: d.opts.Logger,
+			ID:        d.m.ID,
+			Bind:      machine.AnyAddress(port),
+			Advertise: netip.AddrPortFrom(at, port),
+			Keyring:   keyring,
+			Profile:   profile,
+			Meta:      meta,
+			Hear:      d.onMessage,
+			Network:   d.opts.Network,
+			Logger:    d.opts.Logger,
 		})
 	})
 	return err
@@ -184,9 +197,19 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 		return err
 	}
 	identity := agent.Identity{
-		ID: d.m.ID, Name: d.m.Name, ClusterID: d.m.ClusterID, GossipPort: d.m.GossipPort, APIPort: d.m.APIPort,
-		Version: d.opts.Version, MachineID: machine.ID(), Instance: d.runID, DataDir: d.dir.Path(), Platform: machine.Platform(),
-		Advertise: d.advertised(), Key: key, TunnelKey: d.tunnelKey,
+		ID:         d.m.ID,
+		Name:       d.m.Name,
+		ClusterID:  d.m.ClusterID,
+		GossipPort: d.m.GossipPort,
+		APIPort:    d.m.APIPort,
+		Version:    d.opts.Version,
+		MachineID:  machine.ID(),
+		Instance:   d.runID,
+		DataDir:    d.dir.Path(),
+		Platform:   machine.Platform(),
+		Advertise:  d.advertised(),
+		Key:        key,
+		TunnelKey:  d.tunnelKey,
 	}
 	masters := d.m.Masters
 	d.finder = discovery.NewFinder(d.discoveryOptions(), d.links.IsMaster, func() { d.agent.Retry() })
@@ -326,14 +349,19 @@ func (d *daemon) buildFiles(engine *podman.Engine) error {
 		return out, err
 	}
 	d.files = files.New(files.Options{
-		Dir: filepath.Join(d.opts.RunDir, "files"), Node: d.m.ID, Kept: kept, Master: func() files.Master {
+		Dir:  filepath.Join(d.opts.RunDir, "files"),
+		Node: d.m.ID,
+		Kept: kept,
+		Master: func() files.Master {
 			if link := d.links.Current(); link != nil {
 				return link
 			}
 			return nil
 		}, Containers: containers, Tell: d.recordEvent, Logger: d.opts.Logger,
-		Older: func() bool { return d.agent.Status().PlanTrouble != "" }, Registries: d.registries.Hosts,
-		Directories: d.dir.Join(datadir.ProjectsDir), Fill: func(ctx context.Context, path string, archive io.Reader) error {
+		Older:       func() bool { return d.agent.Status().PlanTrouble != "" },
+		Registries:  d.registries.Hosts,
+		Directories: d.dir.Join(datadir.ProjectsDir),
+		Fill: func(ctx context.Context, path string, archive io.Reader) error {
 			return transfer.Here(d.features).Fill(ctx, path, archive, 0)
 		},
 		Deliver: func(ctx context.Context, path string, files transfer.Delivery, archive io.Reader) (string, error) {
@@ -341,7 +369,8 @@ func (d *daemon) buildFiles(engine *podman.Engine) error {
 		},
 		Hold:  func(digests ...string) func() { return d.images.Hold(digests...) },
 		Fetch: func(ctx context.Context, digest string) (string, error) { return d.images.Fetch(ctx, digest) },
-		User:  engine.User, Warn: func(app, message string) {
+		User:  engine.User,
+		Warn: func(app, message string) {
 			d.features.Event("FilesKept", app, app, workload.SeverityWarning, workload.Say(message))
 		},
 	})
@@ -400,8 +429,12 @@ func (d *daemon) buildMaster(context.Context) error {
 		Range:               d.opts.NetworkRange,
 		OwnPorts:            d.ownPorts(),
 		OnImages:            d.images.Wake,
-		Origin:              images.Origin{Login: d.images.MasterLogin, Config: podmanConfig, Proxy: d.opts.RegistryProxy}.Resolve,
-		Registries:          d.registries.Hosts,
+		Origin: images.Origin{
+			Login:  d.images.MasterLogin,
+			Config: podmanConfig,
+			Proxy:  d.opts.RegistryProxy,
+		}.Resolve,
+		Registries: d.registries.Hosts,
 	})
 	if err != nil {
 		return err
@@ -416,7 +449,12 @@ func (d *daemon) buildRenewer(context.Context) (err error) {
 	if d.ca != nil {
 		renew = d.signOwn
 	}
-	d.renewer, err = pki.NewRenewer(pki.RenewerOptions{Source: d.source, Clock: d.clock, Renew: renew, Logger: d.opts.Logger})
+	d.renewer, err = pki.NewRenewer(pki.RenewerOptions{
+		Source: d.source,
+		Clock:  d.clock,
+		Renew:  renew,
+		Logger: d.opts.Logger,
+	})
 	return err
 }
 
@@ -437,7 +475,7 @@ func (d *daemon) buildService(context.Context) error {
 	o.EventHistory = ownHistory{d}
 	o.Backups = b
 	if d.network != nil {
-		o.Networking = networking{d.paths, d.network, d.hears, d.m.ID}
+		o.Networking = networking{d.paths, d.network, d.isAlive, d.m.ID}
 	}
 	if d.master != nil {
 		k := &knowledge{Master: d.master, before: h, failover: d.failover, self: d.m.ID}
@@ -449,7 +487,8 @@ func (d *daemon) buildService(context.Context) error {
 		o.HeldBundles = b
 		o.Blobs = d.images
 	} else {
-		o.Knowledge, o.Figures = h, h
+		o.Knowledge = h
+		o.Figures = h
 		o.Streams = d.agent
 		o.LocalWork = localWork{d.agent}
 		o.Recorder = recorder{d}

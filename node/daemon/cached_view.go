@@ -97,7 +97,8 @@ func (h *cachedView) reachableNodes() *api.ReachableNodes {
 // known returns n without the fields that masters keep only in memory, which are stale or missing in a view.
 func known(n topology.Node) topology.Node {
 	n = n.Clone()
-	n.LastHeartbeat, n.Usage = nil, nil
+	n.LastHeartbeat = nil
+	n.Usage = nil
 	n.PlanRevision = 0
 	n.AppliedRevision = 0
 	n.ApplyError = ""
@@ -139,7 +140,9 @@ func (h *cachedView) Containers(node string) []workload.Container {
 
 // Instances returns this node's instances. Only masters know those of other nodes.
 func (h *cachedView) Instances(app string) []workload.InstanceStatus {
-	list := slices.DeleteFunc(h.agent.Instances(), func(i workload.InstanceStatus) bool { return app != "" && i.App != app })
+	list := slices.DeleteFunc(h.agent.Instances(), func(i workload.InstanceStatus) bool {
+		return app != "" && i.App != app
+	})
 	name := nameIn(h.agent.View(), h.m)
 	for i := range list {
 		list[i].NodeName = name

@@ -60,19 +60,29 @@ func (c clusterCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, a := range apps {
 		for _, s := range a.Services {
 			e := emitter{ch, prometheus.Labels{"app": a.Name, "service": s.Name}}
-			e.gauge("service_instances_wanted", "Desired number of instances of the service; 0 while its app is stopped.", float64(s.Wanted)*truth(a.State != workload.AppStopped))
+			e.gauge("service_instances_wanted",
+				"Desired number of instances of the service; 0 while its app is stopped.",
+				float64(s.Wanted)*truth(a.State != workload.AppStopped))
 			e.gauge("service_instances_good", "Number of ready instances of the service.", float64(s.Good))
 		}
 	}
 	forecast, _ := c.forecast() // empty after an error
 	for _, risk := range forecast.ServiceRisks() {
 		e := emitter{ch, prometheus.Labels{"app": risk.App, "service": risk.Service}}
-		e.gauge("service_survives_node_loss", "1 if the service would survive the loss of any one node.", truth(risk.Survives()))
+		e.gauge("service_survives_node_loss", "1 if the service would survive the loss of any one node.",
+			truth(risk.Survives()))
 	}
 	instances := c.m.Apps().Instances("")
 	stats := c.m.StatsOf(context.Background(), withUsage(nodes, instances))
 	for _, i := range instances {
-		instanceMetrics(emitter{ch, prometheus.Labels{"app": i.App, "service": i.Service, "slot": i.Slot, "node": i.NodeName, "container": i.ID}}, i, stats)
+		labels := prometheus.Labels{
+			"app":       i.App,
+			"service":   i.Service,
+			"slot":      i.Slot,
+			"node":      i.NodeName,
+			"container": i.ID,
+		}
+		instanceMetrics(emitter{ch, labels}, i, stats)
 	}
 	e := emitter{to: ch}
 	active := map[workload.Severity]int{}
@@ -83,15 +93,18 @@ func (c clusterCollector) Collect(ch chan<- prometheus.Metric) {
 		e.gauge("alerts", "Number of active alerts.", float64(active[s]), "severity", string(s))
 	}
 	health := workload.HealthOf(c.m.Topology().Name, nodes, apps, alerts)
-	for kind, scores := range map[string][]workload.Score{"cluster": {health.Cluster}, "node": health.Nodes, "app": health.Apps} {
+	scoresByKind := map[string][]workload.Score{"cluster": {health.Cluster}, "node": health.Nodes, "app": health.Apps}
+	for kind, scores := range scoresByKind {
 		for _, s := range scores {
-			e.gauge("health_score", "Health score from 0 to 100; see `piccolo health` for details.", float64(s.Score), "kind", kind, "name", s.Name)
+			e.gauge("health_score", "Health score from 0 to 100; see `piccolo health` for details.",
+				float64(s.Score), "kind", kind, "name", s.Name)
 		}
 	}
 }
 
 func nodeMetrics(e emitter, n topology.Node) {
-	e.gauge("node_info", "Always 1, labeled with the role and version of the node.", 1, "role", string(n.Role), "version", n.Version)
+	e.gauge("node_info", "Always 1, labeled with the role and version of the node.",
+		1, "role", string(n.Role), "version", n.Version)
 	e.gauge("node_up", "1 if a master can reach the node.", truth(!n.Lost()))
 	e.gauge("node_ready", "1 if the node is Ready.", truth(n.Status == topology.StatusReady))
 	u := n.Usage
@@ -102,11 +115,13 @@ func nodeMetrics(e emitter, n topology.Node) {
 	e.gauge("node_load1", "1-minute load average of the node.", u.Load1)
 	e.gauge("node_memory_used_bytes", "Memory used on the node.", float64(u.MemoryUsed)*(1<<20))
 	e.gauge("node_memory_available_bytes", "Memory available on the node.", float64(u.MemoryAvailable)*(1<<20))
-	e.gauge("node_disk_used_ratio", "Usage of the disk that holds the node's data directory, from 0 to 1.", u.DiskUsedPercent/100)
+	e.gauge("node_disk_used_ratio", "Usage of the disk that holds the node's data directory, from 0 to 1.",
+		u.DiskUsedPercent/100)
 	e.gauge("node_uptime_seconds", "Time since the node booted.", float64(u.UptimeSeconds))
 	e.counter("node_network_received_bytes_total", "Bytes received by the node since boot.", float64(u.NetworkReceived))
 	e.counter("node_network_sent_bytes_total", "Bytes sent by the node since boot.", float64(u.NetworkSent))
-	e.counter("node_disk_written_bytes_total", "Bytes written to the node's disks since boot.", float64(u.DeviceWritten))
+	e.counter("node_disk_written_bytes_total", "Bytes written to the node's disks since boot.",
+		float64(u.DeviceWritten))
 	if u.Temperature != nil {
 		e.gauge("node_temperature_celsius", "Temperature of the node.", *u.Temperature)
 	}
@@ -115,19 +130,22 @@ func nodeMetrics(e emitter, n topology.Node) {
 func instanceMetrics(e emitter, i workload.InstanceStatus, stats map[string]workload.ContainerStats) {
 	e.gauge("instance_state", "Always 1, labeled with the state of the instance.", 1, "state", string(i.State))
 	e.gauge("instance_running", "1 if the instance is running.", truth(i.State.Runs()))
-	e.counter("instance_restarts_total", "Restarts of the instance since its container was created.", float64(i.Restarts))
+	e.counter("instance_restarts_total", "Restarts of the instance since its container was created.",
+		float64(i.Restarts))
 	if s, ok := stats[i.Container]; ok {
 		e.gauge("instance_cpu_cores", "CPU cores used by the instance, sampled over 250 ms.", s.CPUPercent/100)
 		e.gauge("instance_memory_bytes", "Memory used by the instance.", float64(s.MemoryBytes))
 	}
 }
 
-// withUsage returns the nodes to query for container usage: those that run instances. It skips nodes on WAN links, which
-// may be metered.
+// withUsage returns the nodes to query for container usage: those that run instances. It skips nodes on WAN links,
+// which may be metered.
 func withUsage(nodes []topology.Node, instances []workload.InstanceStatus) []topology.Node {
 	runs := map[string]bool{}
 	for _, i := range instances {
 		runs[i.Node] = runs[i.Node] || i.State.Runs()
 	}
-	return slices.DeleteFunc(slices.Clone(nodes), func(n topology.Node) bool { return !runs[n.ID] || n.Lost() || n.Link == "wan" })
+	return slices.DeleteFunc(slices.Clone(nodes), func(n topology.Node) bool {
+		return !runs[n.ID] || n.Lost() || n.Link == "wan"
+	})
 }

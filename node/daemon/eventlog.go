@@ -27,7 +27,11 @@ func (d *daemon) buildOutbox() error {
 		boot = d.runID // times are then comparable only within this run
 	}
 	o := outbox.Options{
-		Dir: d.dir.Join(datadir.OutboxDir), Boot: boot, Now: d.moment, OnDurable: d.publishEvents, Logger: d.opts.Logger,
+		Dir:       d.dir.Join(datadir.OutboxDir),
+		Boot:      boot,
+		Now:       d.moment,
+		OnDurable: d.publishEvents,
+		Logger:    d.opts.Logger,
 		OnTrouble: func(err error) {
 			if err != nil {
 				d.opts.Logger.Error("cannot save node events to disk", "error", err)
@@ -70,11 +74,21 @@ func (d *daemon) keepAudit(e auth.AuditEntry) {
 	ctx, cancel := context.WithTimeout(context.Background(), auditTimeout)
 	defer cancel()
 	err := d.outbox.Append(ctx, outbox.Entry{
-		Kind: outbox.KindAudit, Topic: "Audit", Message: e.Principal + " " + e.Action + " " + e.Resource + ": " + e.Outcome,
-		Data: map[string]string{"principal": e.Principal, "action": e.Action, "resource": e.Resource, "outcome": e.Outcome, "operation": e.Operation, "app": e.App},
+		Kind:    outbox.KindAudit,
+		Topic:   "Audit",
+		Message: e.Principal + " " + e.Action + " " + e.Resource + ": " + e.Outcome,
+		Data: map[string]string{
+			"principal": e.Principal,
+			"action":    e.Action,
+			"resource":  e.Resource,
+			"outcome":   e.Outcome,
+			"operation": e.Operation,
+			"app":       e.App,
+		},
 	})
 	if err != nil {
-		d.opts.Logger.Warn("audit entry not saved to disk yet", "principal", e.Principal, "action", e.Action, "resource", e.Resource, "outcome", e.Outcome, "error", err)
+		d.opts.Logger.Warn("audit entry not saved to disk yet",
+			"principal", e.Principal, "action", e.Action, "resource", e.Resource, "outcome", e.Outcome, "error", err)
 	}
 }
 

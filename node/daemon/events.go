@@ -75,7 +75,8 @@ func (d *daemon) SetView(v workload.View) {
 		d.addresses.Check()
 		d.paths.Changed()
 	}
-	if err := errors.Join(d.mesh.Move(d.gossipIP(v)), d.mesh.SetPeers(peers), d.mesh.SetObservers(observers)); err != nil {
+	err := errors.Join(d.mesh.Move(d.gossipIP(v)), d.mesh.SetPeers(peers), d.mesh.SetObservers(observers))
+	if err != nil {
 		d.opts.Logger.Warn("cannot update gossip peers", "error", err)
 	}
 	if d.master == nil {
@@ -138,7 +139,9 @@ func (d *daemon) Removed(reason string) {
 		d.opts.Logger.Info("the cluster has confirmed that this node is leaving")
 		return
 	}
-	d.opts.Logger.Error("this node was removed from its cluster", "reason", reason, "hint", "run `piccolo leave`, then join the cluster again")
+	d.opts.Logger.Error("this node was removed from its cluster",
+		"reason", reason,
+		"hint", "run `piccolo leave`, then join the cluster again")
 	d.opts.Status("removed from the cluster: " + reason)
 }
 

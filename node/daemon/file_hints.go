@@ -38,13 +38,16 @@ func (d *daemon) withHint(name string, err error) error {
 		rejoin = "run `piccolo reset`, which deletes this cluster"
 	}
 	hints := map[string]string{
-		pki.NodeKeyFile:      "restore the file from a copy of this node's data directory; otherwise " + rejoin,
-		pki.NodeCrtFile:      "remove the file: a node with a valid " + pki.NodeKeyFile + " gets a new certificate automatically",
-		pki.CACrtFile:        "copy the file from any other node of the cluster (mode 0600); otherwise " + rejoin,
-		datadir.GossipFile:   "copy the file from any other node of the cluster (mode 0600); otherwise " + rejoin,
-		pki.CAKeyFile:        "restore the file from " + source + ", since nodes cannot join or renew certificates without it; otherwise " + rejoin,
-		datadir.StoreKeyFile: "restore the file from " + source + ", since the store cannot be read without it; otherwise " + rejoin,
-		datadir.SeedFile:     "the cluster was only just created: run `piccolo reset`, then `piccolo init` again",
+		pki.NodeKeyFile: "restore the file from a copy of this node's data directory; otherwise " + rejoin,
+		pki.NodeCrtFile: "remove the file: " +
+			"a node with a valid " + pki.NodeKeyFile + " gets a new certificate automatically",
+		pki.CACrtFile:      "copy the file from any other node of the cluster (mode 0600); otherwise " + rejoin,
+		datadir.GossipFile: "copy the file from any other node of the cluster (mode 0600); otherwise " + rejoin,
+		pki.CAKeyFile: "restore the file from " + source +
+			", since nodes cannot join or renew certificates without it; otherwise " + rejoin,
+		datadir.StoreKeyFile: "restore the file from " + source +
+			", since the store cannot be read without it; otherwise " + rejoin,
+		datadir.SeedFile: "the cluster was only just created: run `piccolo reset`, then `piccolo init` again",
 	}
 	return fileError{err, hints[name]}
 }

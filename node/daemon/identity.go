@@ -28,10 +28,13 @@ func (d *daemon) loadIdentity() error {
 		return err
 	}
 	if d.ident.ID() != d.m.ID {
-		return d.withHint(pki.NodeKeyFile, fmt.Errorf("%s is the key of node %s, but %s belongs to node %s", d.dir.Join(pki.NodeKeyFile), d.ident.ID(), datadir.MemberFile, d.m.ID))
+		mismatch := fmt.Errorf("%s is the key of node %s, but %s belongs to node %s",
+			d.dir.Join(pki.NodeKeyFile), d.ident.ID(), datadir.MemberFile, d.m.ID)
+		return d.withHint(pki.NodeKeyFile, mismatch)
 	}
 	if lost != nil {
-		d.opts.Logger.Warn("node certificate is missing or unusable; requesting a new one with the node key", "reason", lost)
+		d.opts.Logger.Warn("node certificate is missing or unusable; requesting a new one with the node key",
+			"reason", lost)
 	}
 	return nil
 }
@@ -102,7 +105,9 @@ func (d *daemon) checkPeerClock(link *client.Agent, s workload.Standing) {
 	d.clock.Confer(peer.ID, pki.Word{Wall: s.Wall, Sound: s.Sound})
 	switch doubt := d.clock.Doubt(); {
 	case doubt != "" && before == "":
-		d.opts.Logger.Warn("system clock is not trusted, but store connections to other masters still depend on it", "reason", doubt, "hint", "run `timedatectl set-ntp true` or `date -s`")
+		d.opts.Logger.Warn("system clock is not trusted, but store connections to other masters still depend on it",
+			"reason", doubt,
+			"hint", "run `timedatectl set-ntp true` or `date -s`")
 	case doubt == "" && before != "":
 		d.opts.Logger.Info("system clock is trusted again")
 	}

@@ -27,7 +27,9 @@ func (d *daemon) toLeader() (func() (rest.Leader, error), error) {
 	config.NextProtos = []string{"http/1.1"} // protocol upgrades require HTTP/1.1
 	via := &http.Transport{
 		IdleConnTimeout: 30 * time.Second, ResponseHeaderTimeout: leaderTimeout,
-		DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) { return pki.Dial(ctx, address, config) },
+		DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			return pki.Dial(ctx, address, config)
+		},
 	}
 	return func() (rest.Leader, error) {
 		changed := d.member.LeaderChanged()
@@ -38,8 +40,13 @@ func (d *daemon) toLeader() (func() (rest.Leader, error), error) {
 		nodes := d.master.Nodes()
 		i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == leader.Name })
 		if i < 0 {
-			return rest.Leader{}, &api.Error{Kind: api.KindUnavailable, NotStarted: true, Err: op.ErrInterrupted,
-				Message: "the cluster has no leader", Hint: "try again in a moment, or run `piccolo status` for details"}
+			return rest.Leader{}, &api.Error{
+				Kind:       api.KindUnavailable,
+				NotStarted: true,
+				Err:        op.ErrInterrupted,
+				Message:    "the cluster has no leader",
+				Hint:       "try again in a moment, or run `piccolo status` for details",
+			}
 		}
 		return rest.Leader{Address: workload.HostPort(nodes[i].IP, nodes[i].APIPort), Via: via, Changed: changed}, nil
 	}, nil

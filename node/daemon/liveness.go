@@ -51,7 +51,8 @@ func (p *parts) set(summary func() string) {
 func (p *parts) ask(ctx context.Context) string {
 	for {
 		p.mu.Lock()
-		summary, changed := p.summary, p.changed
+		summary := p.summary
+		changed := p.changed
 		p.mu.Unlock()
 		if summary != nil {
 			return summary()
@@ -98,7 +99,8 @@ func (l liveness) run(ctx context.Context) {
 				waiting = true
 			}
 			if late := time.Since(asked); late > aliveTimeout {
-				l.logger.Error("daemon components are not responding; the systemd watchdog will kill the daemon", "for", late.Round(time.Second))
+				l.logger.Error("daemon components are not responding; the systemd watchdog will kill the daemon",
+					"for", late.Round(time.Second))
 				continue
 			}
 			l.alive()
@@ -135,7 +137,8 @@ func (d *daemon) releaseMemory(ctx context.Context) error {
 	}
 }
 
-// stayResident keeps the daemon responsive while the card stalls. etcd maps its database as the kernel maps the program.
+// stayResident keeps the daemon responsive while the card stalls. etcd maps its database as the kernel maps the
+// program.
 func (d *daemon) stayResident(ctx context.Context) error {
 	machine.KeepResident(ctx, d.opts.Logger, filepath.Join(d.dir.Join(datadir.EtcdDir), "member", "snap", "db"))
 	return nil

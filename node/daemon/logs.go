@@ -37,7 +37,8 @@ func (d *daemon) buildLogShipping(kept *cache.Cache, streams agent.Streams) {
 			return v.ClusterName, nameIn(v, d.m)
 		},
 		Warn: func(message string) {
-			d.agent.Warn("LogsNotSent", message, "run `ssh NODE sudo journalctl --namespace +piccolo -u piccolo` for the cause")
+			d.agent.Warn("LogsNotSent", message,
+				"run `ssh NODE sudo journalctl --namespace +piccolo -u piccolo` for the cause")
 		},
 	})
 	d.logs = l

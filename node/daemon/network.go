@@ -26,8 +26,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// buildNetwork creates the cluster network components, unless the network is disabled on this node, or a test has replaced
-// the machine's.
+// buildNetwork creates the cluster network components, unless the network is disabled on this node, or a test has
+// replaced the machine's.
 func (d *daemon) buildNetwork(context.Context) error {
 	if len(d.opts.Tunnel) == 0 || d.opts.Network != nil {
 		return nil
@@ -75,7 +75,7 @@ func (d *daemon) buildNetwork(context.Context) error {
 	})
 	drain := func(ctx context.Context) error { return d.web.Drain(ctx) } // the proxy is built later
 	d.addresses = address.New(address.Options{
-		Hears:    d.hears,
+		Hears:    d.isAlive,
 		Send:     d.mesh.Tell,
 		Drain:    drain,
 		OnChange: d.addressesChanged,
@@ -88,14 +88,16 @@ func (d *daemon) buildNetwork(context.Context) error {
 func (d *daemon) networkFailed(err error) {
 	message := ""
 	if err != nil {
-		message = fmt.Sprintf("cannot configure the cluster network, so published ports and service names may not work: %.300v", err)
+		message = fmt.Sprintf(
+			"cannot configure the cluster network, so published ports and service names may not work: %.300v", err)
 	}
 	d.agent.Warn("NetworkFailed", message, "run `ssh NODE sudo piccolo check`")
 }
 
-// hears reports whether a node is alive according to both gossip and the masters.
-func (d *daemon) hears(id string) bool {
-	return d.mesh.Hears(id) && !slices.ContainsFunc(d.agent.View().Nodes, func(n topology.Node) bool { return n.ID == id && n.Lost() })
+// isAlive reports whether a node is alive according to both gossip and the masters.
+func (d *daemon) isAlive(id string) bool {
+	lost := func(n topology.Node) bool { return n.ID == id && n.Lost() }
+	return d.mesh.Hears(id) && !slices.ContainsFunc(d.agent.View().Nodes, lost)
 }
 
 // addressesChanged is called when the cluster addresses assigned to this node change.
@@ -154,7 +156,8 @@ func (d *daemon) CheckAddress(ctx context.Context, text string) error {
 // ownPorts returns the ports that piccolo uses on every node, other than the advertised API and gossip ports.
 func (d *daemon) ownPorts() []workload.PublishedPort {
 	return []workload.PublishedPort{
-		{HostPort: config.TunnelPort, Protocol: "udp"}, {HostPort: network.NamesPort, Protocol: "udp"}, {HostPort: network.NamesPort}, {HostPort: d.m.EtcdPeerPort},
+		{HostPort: config.TunnelPort, Protocol: "udp"}, {HostPort: network.NamesPort, Protocol: "udp"},
+		{HostPort: network.NamesPort}, {HostPort: d.m.EtcdPeerPort},
 		{HostPort: config.DiskPort},
 	}
 }
@@ -248,6 +251,9 @@ func (d *daemon) portsTaken(taken []ports.Port) {
 		d.agent.Warn(workload.AlertPorts, "", "")
 		return
 	}
-	d.agent.Warn(workload.AlertPorts, fmt.Sprintf("published port %s is in use by another process on this node: the app is reachable only through other nodes", taken[0]),
+	message := fmt.Sprintf(
+		"published port %s is in use by another process on this node: the app is reachable only through other nodes",
+		taken[0])
+	d.agent.Warn(workload.AlertPorts, message,
 		"run `ssh NODE sudo ss -lntup` to find the process and stop it; the alert then clears automatically")
 }

@@ -48,7 +48,9 @@ func (d *daemon) startRepairs() {
 	if d.ownsPodman() {
 		s.start("mount changes", d.watchMounts)
 		s.start("Podman's rules", func(ctx context.Context) error {
-			return netmon.FirewallLost(ctx, d.opts.Logger, func(ctx context.Context) error { return d.board.RulesLost(ctx, d.repairs.Notify) })
+			return netmon.FirewallLost(ctx, d.opts.Logger, func(ctx context.Context) error {
+				return d.board.RulesLost(ctx, d.repairs.Notify)
+			})
 		})
 	}
 }
@@ -64,7 +66,8 @@ func (d *daemon) watchFirewall(ctx context.Context) error {
 }
 
 func (d *daemon) watchMounts(ctx context.Context) error {
-	if stop, err := hostpath.WatchMounts(func() { d.repairs.Notify(repair.Mounts) }); err == nil { // the agent logs the same error
+	// An error is ignored here, because the agent logs the same one.
+	if stop, err := hostpath.WatchMounts(func() { d.repairs.Notify(repair.Mounts) }); err == nil {
 		defer stop()
 	}
 	<-ctx.Done()

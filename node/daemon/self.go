@@ -91,7 +91,8 @@ func (s self) leave(ctx context.Context) error {
 		if s.d.m.Role == topology.RoleMaster { // its store may be the only copy
 			return e.WithHint("power off the machine that you do not want to keep")
 		}
-		return e.WithHint("if this machine is the copy, run `systemctl stop piccolo && piccolo reset` here; the other machine stays in the cluster")
+		return e.WithHint("if this machine is the copy, run `systemctl stop piccolo && piccolo reset` here; " +
+			"the other machine stays in the cluster")
 	}
 	if st.Mode != agent.ModeRemoved {
 		if err := s.d.links.Leave(ctx); err != nil && !errors.Is(err, topology.ErrRemoved) {
@@ -152,7 +153,8 @@ func (d *daemon) stopRunning(ctx context.Context) (stopped bool) {
 		stopped = true
 		g.Go(func() error {
 			if err := engine.Stop(ctx, c.ID, cmp.Or(c.StopTimeout, 10*time.Second)); err != nil {
-				d.opts.Logger.Warn("cannot stop container; stop it manually with podman", "container", c.Name, "error", err)
+				d.opts.Logger.Warn("cannot stop container; stop it manually with podman",
+					"container", c.Name, "error", err)
 				return err
 			}
 			return nil

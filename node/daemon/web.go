@@ -14,7 +14,14 @@ import (
 
 // buildWeb creates the reverse proxy that serves the apps' host names.
 func (d *daemon) buildWeb() {
-	d.web = web.New(web.Options{HTTP: ":80", HTTPS: ":443", Certificate: d.files.Certificate, Passwords: d.files.Passwords, OnListen: d.webListens, Logger: d.opts.Logger})
+	d.web = web.New(web.Options{
+		HTTP:        ":80",
+		HTTPS:       ":443",
+		Certificate: d.files.Certificate,
+		Passwords:   d.files.Passwords,
+		OnListen:    d.webListens,
+		Logger:      d.opts.Logger,
+	})
 }
 
 // endpointsChanged is called when the readiness of an instance or a node may have changed.
@@ -24,8 +31,8 @@ func (d *daemon) endpointsChanged() {
 	d.web.Update(d.network.State)
 }
 
-// lanAddress returns the private address at which other nodes reach a node directly, or the zero value. A public one may
-// belong to its router.
+// lanAddress returns the private address at which other nodes reach a node directly, or the zero value. A public one
+// may belong to its router.
 func (d *daemon) lanAddress(id string) netip.Addr {
 	for _, n := range d.agent.View().Nodes {
 		if a, _ := netip.ParseAddr(n.IP); n.ID == id && n.TunnelIP == "" && a.IsPrivate() {
@@ -71,8 +78,11 @@ func (d *daemon) webListens(err error) {
 	case err == nil:
 		d.agent.Warn(workload.AlertHosts, "", "")
 	case errors.Is(err, syscall.EADDRINUSE):
-		d.agent.Warn(workload.AlertHosts, "cannot serve host names on this node because another process is using port 80 or 443: "+err.Error(), "run `ssh NODE sudo ss -ltnp` to find the process and stop it; the alert then clears automatically")
+		d.agent.Warn(workload.AlertHosts,
+			"cannot serve host names on this node because another process is using port 80 or 443: "+err.Error(),
+			"run `ssh NODE sudo ss -ltnp` to find the process and stop it; the alert then clears automatically")
 	default:
-		d.agent.Warn(workload.AlertHosts, "cannot serve host names on this node: "+err.Error(), "reinstall this release of piccolo so that its service is allowed to use ports 80 and 443")
+		d.agent.Warn(workload.AlertHosts, "cannot serve host names on this node: "+err.Error(),
+			"reinstall this release of piccolo so that its service is allowed to use ports 80 and 443")
 	}
 }

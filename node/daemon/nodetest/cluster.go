@@ -65,7 +65,7 @@ type Cluster struct {
 	opts Options
 	net  *gossiptest.Network
 	port int // of gossip, the same for all
-	// Init is what the first node was told when it made the cluster.
+	// Init is the result of creating the cluster on the first node.
 	Init  setup.InitResult
 	nodes []*Node
 	// prepared are all machines, members or not.
@@ -83,14 +83,21 @@ func With(t testing.TB, n int, o Options) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, opts: o, net: gossiptest.New(1), port: storetest.FreePort(t)}
 	m := c.Prepare("main")
-	m.Options.APIPort, m.Options.EtcdPeerPort = storetest.FreePort(t), storetest.FreePort(t)
+	m.Options.APIPort = storetest.FreePort(t)
+	m.Options.EtcdPeerPort = storetest.FreePort(t)
 	born := m.Options
 	born.Wall = o.Born
-	init, err := setup.Init(t.Context(), setup.InitOptions{Options: born, Name: m.Name, Cluster: "home", Advertise: m.advertise})
+	init, err := setup.Init(t.Context(), setup.InitOptions{
+		Options:   born,
+		Name:      m.Name,
+		Cluster:   "home",
+		Advertise: m.advertise,
+	})
 	if err != nil {
 		t.Fatalf("make a cluster: %v", err)
 	}
-	c.Init, m.ID = init, init.NodeID
+	c.Init = init
+	m.ID = init.NodeID
 	c.nodes = append(c.nodes, m)
 	m.Start()
 	for i := 1; i < n; i++ {
@@ -112,7 +119,14 @@ func (c *Cluster) Master() *Node { return c.nodes[0] }
 func (c *Cluster) Prepare(name string) *Node {
 	c.t.Helper()
 	addr := netip.AddrFrom4([4]byte{127, 0, 1, byte(len(c.prepared) + 1)})
-	n := &Node{c: c, Name: name, Podman: podmantest.NewFake(c.t, ""), Talk: NewTalk(), host: c.net.Host(addr.String()), advertise: netip.AddrPortFrom(addr, 0)}
+	n := &Node{
+		c:         c,
+		Name:      name,
+		Podman:    podmantest.NewFake(c.t, ""),
+		Talk:      NewTalk(),
+		host:      c.net.Host(addr.String()),
+		advertise: netip.AddrPortFrom(addr, 0),
+	}
 	// Not t.TempDir: a socket's path has at most 107 bytes.
 	run, err := os.MkdirTemp("", "pn")
 	if err != nil {
@@ -125,10 +139,25 @@ func (c *Cluster) Prepare(name string) *Node {
 		logger = slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{Level: n.Level})).With("on", name)
 	}
 	n.Options = config.Options{
-		DataDir: filepath.Join(c.t.TempDir(), "data"), RunDir: run, PodmanSocket: n.Podman.Socket(), PodmanRoot: c.t.TempDir(),
-		GossipPort: c.port, Network: n.host, Streams: n.Talk, Level: n.Level, Logger: logger, CertificateLifetime: c.opts.CertificateLifetime, KeyringStep: c.opts.KeyringStep, ReplaceAfter: c.opts.ReplaceAfter, SeatLimit: c.opts.SeatLimit, PairPatience: c.opts.PairPatience, SnapshotEvery: c.opts.SnapshotEvery, Version: "test",
-		LocalUser: uint32(os.Getuid()), PodmanFS: n.Podman.Root(),
-		BuildTime: time.Now().AddDate(0, -1, 0), // no machine's clock is doubted
+		DataDir:             filepath.Join(c.t.TempDir(), "data"),
+		RunDir:              run,
+		PodmanSocket:        n.Podman.Socket(),
+		PodmanRoot:          c.t.TempDir(),
+		GossipPort:          c.port,
+		Network:             n.host,
+		Streams:             n.Talk,
+		Level:               n.Level,
+		Logger:              logger,
+		CertificateLifetime: c.opts.CertificateLifetime,
+		KeyringStep:         c.opts.KeyringStep,
+		ReplaceAfter:        c.opts.ReplaceAfter,
+		SeatLimit:           c.opts.SeatLimit,
+		PairPatience:        c.opts.PairPatience,
+		SnapshotEvery:       c.opts.SnapshotEvery,
+		Version:             "test",
+		LocalUser:           uint32(os.Getuid()),
+		PodmanFS:            n.Podman.Root(),
+		BuildTime:           time.Now().AddDate(0, -1, 0), // no machine's clock is doubted
 	}
 	if n.api, err = client.NewHTTP(client.HTTPOptions{Socket: n.Options.Socket()}); err != nil {
 		c.t.Fatal(err)
@@ -150,7 +179,13 @@ func (c *Cluster) stop() {
 // JoinOptions are what a prepared machine joins with, by the token that init
 // printed.
 func (c *Cluster) JoinOptions(n *Node) setup.JoinOptions {
-	return setup.JoinOptions{Options: n.Options, Master: c.Init.API, Token: c.Init.JoinToken, Name: n.Name, Advertise: n.advertise}
+	return setup.JoinOptions{
+		Options:   n.Options,
+		Master:    c.Init.API,
+		Token:     c.Init.JoinToken,
+		Name:      n.Name,
+		Advertise: n.advertise,
+	}
 }
 
 // Add joins one more node and starts it.
@@ -175,9 +210,11 @@ func (c *Cluster) AddMaster(name string, before ...func(*Node)) *Node {
 		c.t.Fatalf("token for %s: %v", name, err)
 	}
 	n := c.Prepare(name)
-	n.Options.APIPort, n.Options.EtcdPeerPort = storetest.FreePort(c.t), storetest.FreePort(c.t)
+	n.Options.APIPort = storetest.FreePort(c.t)
+	n.Options.EtcdPeerPort = storetest.FreePort(c.t)
 	o := c.JoinOptions(n)
-	o.Role, o.Token = topology.RoleMaster, token.Token
+	o.Role = topology.RoleMaster
+	o.Token = token.Token
 	res, err := setup.Join(c.t.Context(), o)
 	if err != nil {
 		c.t.Fatalf("join %s: %v", name, err)
@@ -201,7 +238,7 @@ func (c *Cluster) UnplugMesh(n *Node) { c.net.Unplug(n.host) }
 // HealMesh ends every cut.
 func (c *Cluster) HealMesh() { c.net.Heal() }
 
-// Record is what the master tells of a node.
+// Record returns the master's record of a node.
 func (c *Cluster) Record(n *Node) (topology.Node, error) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
 	defer cancel()

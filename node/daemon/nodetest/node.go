@@ -46,14 +46,17 @@ type Node struct {
 func (n *Node) Start() {
 	n.c.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	ended, ready := make(chan struct{}), make(chan struct{})
+	ended := make(chan struct{})
+	ready := make(chan struct{})
 	n.mu.Lock()
 	if n.cancel != nil {
 		n.mu.Unlock()
 		cancel()
 		n.c.t.Fatalf("the daemon of %s runs already", n.Name)
 	}
-	n.cancel, n.ended, n.err = cancel, ended, nil
+	n.cancel = cancel
+	n.ended = ended
+	n.err = nil
 	n.mu.Unlock()
 	o := n.Options
 	o.Ready = func() { close(ready) }
@@ -91,7 +94,8 @@ func (n *Node) Ended() <-chan struct{} {
 func (n *Node) Stop() error {
 	n.c.t.Helper()
 	n.mu.Lock()
-	cancel, ended := n.cancel, n.ended
+	cancel := n.cancel
+	ended := n.ended
 	n.cancel = nil
 	n.mu.Unlock()
 	n.api.Close()

@@ -10,15 +10,23 @@ import (
 
 // Restore brings the cluster back from a backup on a fresh machine, at an
 // address of its own, and starts it. It is the cluster's master from then on.
-func (c *Cluster) Restore(name string, from io.Reader, key clusterbackup.Key, before ...func(*Node)) (*Node, setup.RestoreResult) {
+func (c *Cluster) Restore(
+	name string,
+	from io.Reader,
+	key clusterbackup.Key,
+	before ...func(*Node),
+) (*Node, setup.RestoreResult) {
 	c.t.Helper()
 	n := c.Prepare(name)
-	n.Options.APIPort, n.Options.EtcdPeerPort = storetest.FreePort(c.t), storetest.FreePort(c.t)
+	n.Options.APIPort = storetest.FreePort(c.t)
+	n.Options.EtcdPeerPort = storetest.FreePort(c.t)
 	for _, change := range before {
 		change(n)
 	}
 	res, err := setup.Restore(c.t.Context(), setup.RestoreOptions{
-		InitOptions: setup.InitOptions{Options: n.Options, Name: n.Name, Advertise: n.advertise}, Backup: from, Key: key,
+		InitOptions: setup.InitOptions{Options: n.Options, Name: n.Name, Advertise: n.advertise},
+		Backup:      from,
+		Key:         key,
 	})
 	if err != nil {
 		c.t.Fatalf("restore on %s: %v", name, err)

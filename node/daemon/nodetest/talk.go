@@ -39,7 +39,7 @@ func (t *Talk) Write(container string, lines ...workload.LogLine) {
 	t.change(func() { t.lines[container] = append(t.lines[container], lines...) })
 }
 
-// End ends a container, and with it whoever follows it.
+// End stops a container, which closes the streams that follow its logs.
 func (t *Talk) End(container string) { t.change(func() { t.ended[container] = true }) }
 
 // Silence makes every later read of a log hang.
@@ -71,7 +71,9 @@ func (t *Talk) Logs(ctx context.Context, id string, o podman.LogOptions, deliver
 	for next := -1; ; {
 		t.mu.Lock()
 		all, known := t.lines[id]
-		more, ended, silent := t.more, t.ended[id], t.silent
+		more := t.more
+		ended := t.ended[id]
+		silent := t.silent
 		t.mu.Unlock()
 		if silent {
 			<-ctx.Done()
@@ -81,7 +83,8 @@ func (t *Talk) Logs(ctx context.Context, id string, o podman.LogOptions, deliver
 			return fmt.Errorf("read logs of %s: %w", id, podman.ErrNotFound)
 		}
 		if next < 0 {
-			if next = 0; o.Tail > 0 {
+			next = 0
+			if o.Tail > 0 {
 				next = max(0, len(all)-o.Tail)
 			}
 		}
@@ -89,7 +92,8 @@ func (t *Talk) Logs(ctx context.Context, id string, o podman.LogOptions, deliver
 			if all[next].Time.Before(o.Since) {
 				continue
 			}
-			if err := deliver(podman.LogLine{Time: all[next].Time, Stream: podman.Stream(all[next].Stream), Text: all[next].Text}); err != nil {
+			line := podman.LogLine{Time: all[next].Time, Stream: podman.Stream(all[next].Stream), Text: all[next].Text}
+			if err := deliver(line); err != nil {
 				return err
 			}
 		}
@@ -125,7 +129,8 @@ func (t *Talk) Exec(ctx context.Context, id string, o podman.ExecOptions) (int, 
 		_, _ = io.WriteString(o.Stderr, "bye\n")
 		return strconv.Atoi(o.Command[1])
 	case "env":
-		_, err := fmt.Fprintf(o.Stdout, "%s|%v|%s|%s|%v|%dx%d\n", strings.Join(o.Command, " "), o.Env, o.User, o.WorkDir, o.TTY, o.Size.Rows, o.Size.Columns)
+		_, err := fmt.Fprintf(o.Stdout, "%s|%v|%s|%s|%v|%dx%d\n",
+			strings.Join(o.Command, " "), o.Env, o.User, o.WorkDir, o.TTY, o.Size.Rows, o.Size.Columns)
 		return 0, err
 	case "size":
 		return 0, sizes(o)

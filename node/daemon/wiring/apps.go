@@ -14,15 +14,28 @@ func (r requests) PutApp(ctx context.Context, app workload.App, by, reason strin
 	return r.Manager.PutApp(ctx, app, apps.Change{By: by, Reason: reason})
 }
 
-func (r requests) PutServices(ctx context.Context, app workload.App, by string, start, recreate []string) (workload.App, bool, error) {
+func (r requests) PutServices(
+	ctx context.Context,
+	app workload.App,
+	by string,
+	start, recreate []string,
+) (workload.App, bool, error) {
 	return r.Manager.PutApp(ctx, app, apps.Change{By: by, Reason: "deploy", Start: start, Recreate: recreate})
 }
 
-func (r requests) ReviseApp(ctx context.Context, name, by, reason string, edit func(*workload.App) error) (workload.App, bool, error) {
+func (r requests) ReviseApp(
+	ctx context.Context,
+	name, by, reason string,
+	edit func(*workload.App) error,
+) (workload.App, bool, error) {
 	return r.Manager.ReviseApp(ctx, name, apps.Change{By: by, Reason: reason}, edit)
 }
 
-func (r requests) EditApp(ctx context.Context, name string, edit func(*workload.AppRecord, workload.Rollout) error) (workload.AppRecord, error) {
+func (r requests) EditApp(
+	ctx context.Context,
+	name string,
+	edit func(*workload.AppRecord, workload.Rollout) error,
+) (workload.AppRecord, error) {
 	return r.Manager.EditApp(ctx, name, apps.Change{}, edit)
 }
 

@@ -7,9 +7,22 @@ import (
 
 // Master sets the options that the control plane provides. The caller sets those that depend on the board.
 func Master(o *api.Options, m *master.Master) {
-	o.Administration, o.Tokens, o.Plans, o.UsageHistory = m, m, m, m
-	o.Enrolment, o.Sessions, o.Masters, o.Freshness, o.Streams, o.StreamHub = m, m, m, m, m, m
+	o.Administration = m
+	o.Tokens = m
+	o.Plans = m
+	o.UsageHistory = m
+	o.Enrolment = m
+	o.Sessions = m
+	o.Masters = m
+	o.Freshness = m
+	o.Streams = m
+	o.StreamHub = m
 	apps := m.Apps()
-	o.AppRecords, o.AppStatus, o.FileStore, o.Addresses, o.HostVolumes, o.ImageIndex = requests{apps}, apps, apps, apps.Addresses, apps, apps
+	o.AppRecords = requests{apps}
+	o.AppStatus = apps
+	o.FileStore = apps
+	o.Addresses = apps.Addresses
+	o.HostVolumes = apps
+	o.ImageIndex = apps
 	o.Audit = m.Audit()
 }
