@@ -33,8 +33,8 @@ var (
 	errLeaves            = errors.New("is a symbolic link that leaves the project")
 )
 
-// Import is a writable file or directory of the project that is too large for a secret. It must be copied to the node of
-// Service before the app is deployed.
+// Import is a writable file or directory of the project that is too large for a secret. It must be copied to the node
+// of Service before the app is deployed.
 type Import struct {
 	// Source is its path as in the Compose file, and Name its name in the app's own space.
 	Source, Name, Service string
@@ -46,7 +46,8 @@ type Import struct {
 // Write writes the files as a tar archive.
 func (i Import) Write(w io.Writer) error { return i.files.write(w) }
 
-// archive is a file or directory of the project. A directory's entries begin with ".". A file has the name from ownName.
+// archive is a file or directory of the project. A directory's entries begin with ".". A file has the name from
+// ownName.
 type archive struct {
 	// dir is the project directory, and rel the path in it.
 	dir, rel string
@@ -71,7 +72,8 @@ func (a archive) walk(visit func(h *tar.Header, file string) error) error {
 		switch rel := path.Join(a.rel, name); {
 		case err != nil:
 			return err
-		case rel == ".git", d.Name() == ".gitkeep", d.Type()&^(fs.ModeDir|fs.ModeSymlink) != 0, slices.Contains(a.hollow, rel):
+		case rel == ".git", d.Name() == ".gitkeep",
+			d.Type()&^(fs.ModeDir|fs.ModeSymlink) != 0, slices.Contains(a.hollow, rel):
 			return only(d.IsDir(), fs.SkipDir)
 		case rel == FetchedFile, rel == VariablesFile:
 			return only(d.IsDir(), fs.SkipDir)
@@ -87,7 +89,10 @@ func (a archive) walk(visit func(h *tar.Header, file string) error) error {
 		if err != nil {
 			return err
 		}
-		h.Name, h.Uname, h.Gname, h.ModTime = name, "", "", h.ModTime.Truncate(time.Second)
+		h.Name = name
+		h.Uname = ""
+		h.Gname = ""
+		h.ModTime = h.ModTime.Truncate(time.Second)
 		a.adjust(h)
 		return visit(h, file)
 	})
@@ -104,7 +109,8 @@ func (a archive) walk(visit func(h *tar.Header, file string) error) error {
 // measure returns the size of the files, or errTooLarge as soon as they exceed a limit.
 func (a archive) measure(maxBytes int64, maxFiles int) (size int64, err error) {
 	err = a.walk(func(h *tar.Header, _ string) error {
-		size, maxFiles = size+h.Size, maxFiles-1
+		size += h.Size
+		maxFiles--
 		return only(size > maxBytes || maxFiles < 0, errTooLarge)
 	})
 	return size, err
@@ -186,5 +192,8 @@ func (a archive) secret() ([]byte, error) {
 
 // normalize makes an entry readable for all, and the same in every checkout.
 func normalize(h *tar.Header) {
-	h.Uid, h.Gid, h.ModTime, h.Mode = 0, 0, time.Time{}, 0o644|only[int64](h.Mode&0o100 != 0, 0o111)
+	executable := h.Mode&0o100 != 0
+	h.Uid, h.Gid = 0, 0
+	h.ModTime = time.Time{}
+	h.Mode = 0o644 | only[int64](executable, 0o111)
 }

@@ -102,12 +102,19 @@ func (p *project) signals(value any) {
 	if !ok {
 		p.fail("must be a mapping", "write away: {default: false}, for example", extension, "signals")
 	}
-	measured := slices.DeleteFunc(slices.Clone(p.app.Services), func(s workload.Service) bool { return s.Metrics == nil })
+	measured := slices.DeleteFunc(slices.Clone(p.app.Services), func(s workload.Service) bool {
+		return s.Metrics == nil
+	})
 	p.app.Signals = map[string]workload.Signal{}
 	for name, keys := range all {
 		var s workload.Signal
 		p.decode(keys, map[string]any{
-			"default": &s.Default, "topic": &s.Topic, "field": &s.Field, "expires": &s.Expires, "service": &s.Service, "metric": &s.Metric,
+			"default": &s.Default,
+			"topic":   &s.Topic,
+			"field":   &s.Field,
+			"expires": &s.Expires,
+			"service": &s.Service,
+			"metric":  &s.Metric,
 		}, extension, "signals", name)
 		if s.Metric != "" && s.Service == "" && len(measured) == 1 {
 			s.Service = measured[0].Name
@@ -120,7 +127,8 @@ func (p *project) signals(value any) {
 // broker converts the top-level mqtt. Its secret is one of the file's secrets, or else one of the cluster's.
 func (p *project) broker(value any) {
 	b := &workload.Broker{}
-	p.decode(value, map[string]any{"service": &b.Service, "port": &b.Port, "url": &b.URL, "secret": &b.Secret}, extension, "mqtt")
+	fields := map[string]any{"service": &b.Service, "port": &b.Port, "url": &b.URL, "secret": &b.Secret}
+	p.decode(value, fields, extension, "mqtt")
 	if b.Service != "" {
 		b.Service = cmp.Or(p.names[b.Service], b.Service)
 		b.Port = cmp.Or(b.Port, 1883)
@@ -138,9 +146,22 @@ func (s *service) rules(value any) {
 	for i, keys := range list {
 		var r workload.Rule
 		s.decode(keys, map[string]any{
-			"name": &r.Name, "at": &r.At, "when": &r.When, "for": &r.For, "clear": &r.Clear, "every": &r.Every, "late": &r.Late,
-			"do": (*string)(&r.Do), "command": &r.Command, "user": &r.User, "timeout": &r.Timeout, "wait": &r.Wait, "to": &r.To,
-			"signal": &r.Signal, "message": &r.Message, "severity": (*string)(&r.Severity),
+			"name":     &r.Name,
+			"at":       &r.At,
+			"when":     &r.When,
+			"for":      &r.For,
+			"clear":    &r.Clear,
+			"every":    &r.Every,
+			"late":     &r.Late,
+			"do":       (*string)(&r.Do),
+			"command":  &r.Command,
+			"user":     &r.User,
+			"timeout":  &r.Timeout,
+			"wait":     &r.Wait,
+			"to":       &r.To,
+			"signal":   &r.Signal,
+			"message":  &r.Message,
+			"severity": (*string)(&r.Severity),
 		}, "services", s.written, extension, "rules", index(i))
 		r.At = engine.StandardSchedule(r.At)
 		r.Name = cmp.Or(r.Name, string(r.Do))
@@ -160,18 +181,21 @@ func (s *service) advise(r workload.Rule, path ...string) {
 	case r.Do == workload.DoRun:
 		c, err := engine.Compile(workload.Rule{At: r.At, Every: r.Every}, workload.App{})
 		if err == nil && c.Interval() > 0 && c.Interval() < 15*time.Minute {
-			s.warnAt("starts a container more often than every 15 minutes, and each start writes at least 200 KB to the disk",
+			s.warnAt("starts a container more often than every 15 minutes, "+
+				"and each start writes at least 200 KB to the disk",
 				"keep the container running and use do: exec", path...)
 		}
 	case image.Digest != "" && (r.Do == workload.DoUpdate || r.Do == workload.DoCheck):
 		s.fail("cannot follow an image that has a digest", "remove the digest from image", path...)
 	case r.Do == workload.DoUpdate:
 		if image.Tag == "latest" && slices.ContainsFunc(spec.Mounts, isData) {
-			s.warnAt("the tag latest can bring a version that converts the service's data, which a rollback does not restore",
+			s.warnAt("the tag latest can bring a version that converts the service's data, "+
+				"which a rollback does not restore",
 				"use the tag of a major version", path...)
 		}
 		if !(workload.InstanceStatus{}).Checked(spec.Readiness()) {
-			s.warnAt("unless the image has a health check, a broken update is rolled back only if it exits", "add a healthcheck", path...)
+			s.warnAt("unless the image has a health check, a broken update is rolled back only if it exits",
+				"add a healthcheck", path...)
 		}
 	}
 }
@@ -184,7 +208,12 @@ func isData(m workload.Mount) bool {
 func (s *service) autoscale(value any) {
 	a := &workload.Autoscale{}
 	s.decode(value, map[string]any{
-		"min": &a.Min, "max": &a.Max, "cpu": &a.CPU, "memory": &a.Memory, "signal": &a.Signal, "per_instance": &a.PerInstance,
+		"min":          &a.Min,
+		"max":          &a.Max,
+		"cpu":          &a.CPU,
+		"memory":       &a.Memory,
+		"signal":       &a.Signal,
+		"per_instance": &a.PerInstance,
 	}, "services", s.written, extension, "autoscale")
 	s.out.Autoscale = a
 	validRange := a.Min >= 1 && a.Min <= a.Max && a.Max <= workload.MaxReplicas
@@ -202,8 +231,8 @@ func (s *service) priority(text string) bool {
 	return s.must(text == "normal" || s.out.Priority != "", "must be low, normal or high", "priority")
 }
 
-// foreignLabels notes the labels of other schedulers and updaters. They are not interpreted, because those tools may run
-// too, and jobs would then run twice.
+// foreignLabels notes the labels of other schedulers and updaters. They are not interpreted, because those tools may
+// run too, and jobs would then run twice.
 func (s *service) foreignLabels() {
 	for _, tool := range [][3]string{
 		{"ofelia.job-", "ofelia", `{at: "30 2 * * *", do: exec, command: [...]}`},
@@ -212,7 +241,8 @@ func (s *service) foreignLabels() {
 	} {
 		for label, value := range s.out.Spec.Labels {
 			if strings.HasPrefix(label, tool[0]) && value != "false" && len(s.out.Rules) == 0 {
-				s.warnAt("piccolo does not act on the labels of "+tool[1], "add a rule such as "+tool[2]+" to x-piccolo.rules", "labels")
+				s.warnAt("piccolo does not act on the labels of "+tool[1],
+					"add a rule such as "+tool[2]+" to x-piccolo.rules", "labels")
 			}
 		}
 	}

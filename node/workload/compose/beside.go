@@ -28,29 +28,36 @@ func (p *project) beside() {
 		s := &p.app.Services[i]
 		single := s.Mode == workload.ModeReplicated && s.Replicas <= 1
 		named := p.named(*s, names)
-		if single && (s.Spec.HasPodman() || s.Spec.NetworkMode == "host") { // both give access only to containers on the same node
+		if single && (s.Spec.HasPodman() || s.Spec.NetworkMode == "host") {
+			// Both give access only to containers on the same node.
 			named = slices.Sorted(maps.Values(p.names))
 		}
 		var reached []string
 		for _, name := range named {
-			if to := p.app.Service(name); to != nil && name != s.Name && (p.together(*s, *to) || single && atLocalhost(*s, *to)) {
+			to := p.app.Service(name)
+			if to == nil || name == s.Name {
+				continue
+			}
+			if p.together(*s, *to) || single && atLocalhost(*s, *to) {
 				reached = append(reached, name)
 			}
 		}
 		if single && p.settings(s.Name)["beside"] == nil {
 			s.Placement.Beside = reached
 		}
-		p.noteHostGateway(*s)
+		p.warnAboutHostGateway(*s)
 	}
 }
 
-// noteHostGateway warns if host-gateway may point to a node that does not run the intended service. Only
+// warnAboutHostGateway warns if host-gateway may point to a node that does not run the intended service. Only
 // single-instance services are placed together.
-func (p *project) noteHostGateway(s workload.Service) {
+func (p *project) warnAboutHostGateway(s workload.Service) {
 	for _, o := range p.app.Services {
 		several := s.Mode == workload.ModeGlobal || s.Replicas > 1 || o.Replicas > 1
-		if s.Spec.UsesHostGateway() && o.Spec.NetworkMode == "host" && o.Mode != workload.ModeGlobal && o.Name != s.Name && several {
-			p.warnAt("host-gateway points to each instance's own node, where "+o.Name+" may not be running", "pin both services to one node, or make "+o.Name+" global",
+		onSomeHosts := o.Spec.NetworkMode == "host" && o.Mode != workload.ModeGlobal
+		if s.Spec.UsesHostGateway() && onSomeHosts && o.Name != s.Name && several {
+			p.warnAt("host-gateway points to each instance's own node, where "+o.Name+" may not be running",
+				"pin both services to one node, or make "+o.Name+" global",
 				"services", p.written(s.Name), "extra_hosts")
 		}
 	}
@@ -73,10 +80,12 @@ func (p *project) named(s workload.Service, names map[string]string) []string {
 			found[o.Name] = true
 		}
 	}
-	texts := slices.Concat(slices.Collect(maps.Values(s.Spec.Env)), s.Spec.Command, s.Spec.Entrypoint, p.mounted(s.Spec))
+	variables := slices.Collect(maps.Values(s.Spec.Env))
+	texts := slices.Concat(variables, s.Spec.Command, s.Spec.Entrypoint, p.mounted(s.Spec))
 	texts = append(texts, p.deployedConfigs(s)...)
 	for _, text := range texts {
-		for _, word := range strings.FieldsFunc(text, func(r rune) bool { return !strings.ContainsRune(hostLetters, r) }) {
+		separator := func(r rune) bool { return !strings.ContainsRune(hostLetters, r) }
+		for _, word := range strings.FieldsFunc(text, separator) {
 			if to, ok := names[word]; ok {
 				found[to] = true
 			}
@@ -99,7 +108,8 @@ func (p *project) mounted(spec workload.ContainerSpec) []string {
 		if m.Type != workload.MountBind || onEveryBoard(m.Source) {
 			continue
 		}
-		if info, err := p.folder.stat(m.Source); err != nil || !info.Mode().IsRegular() || info.Size() > workload.MaxFileBytes {
+		info, err := p.folder.stat(m.Source)
+		if err != nil || !info.Mode().IsRegular() || info.Size() > workload.MaxFileBytes {
 			continue
 		}
 		if b, err := os.ReadFile(m.Source); err == nil {
@@ -116,7 +126,8 @@ const hostLetters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456
 // and to publishes a port, or if to is on the host network and s depends on it or uses host-gateway.
 func atLocalhost(s, to workload.Service) bool {
 	const host = "host"
-	if s.Spec.NetworkMode == host && slices.ContainsFunc(to.Spec.Ports, func(p workload.PublishedPort) bool { return p.HostPort > 0 }) {
+	published := func(p workload.PublishedPort) bool { return p.HostPort > 0 }
+	if s.Spec.NetworkMode == host && slices.ContainsFunc(to.Spec.Ports, published) {
 		return true
 	}
 	depends := slices.ContainsFunc(s.DependsOn, func(d workload.Dependency) bool { return d.Service == to.Name })

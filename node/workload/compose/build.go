@@ -64,9 +64,20 @@ func (s *service) build() bool {
 		return false
 	}
 	b := Build{
-		Service: s.out.Name, Image: s.in.Image, Context: in.Context, Dockerfile: in.Dockerfile, Inline: in.DockerfileInline,
-		Platform: s.in.Platform, Target: in.Target, Network: in.Network, Args: map[string]string{}, Labels: in.Labels,
-		Contexts: maps.Clone(in.AdditionalContexts), ExtraHosts: in.ExtraHosts.AsList(":"), NoCache: in.NoCache, Pull: in.Pull,
+		Service:    s.out.Name,
+		Image:      s.in.Image,
+		Context:    in.Context,
+		Dockerfile: in.Dockerfile,
+		Inline:     in.DockerfileInline,
+		Platform:   s.in.Platform,
+		Target:     in.Target,
+		Network:    in.Network,
+		Args:       map[string]string{},
+		Labels:     in.Labels,
+		Contexts:   maps.Clone(in.AdditionalContexts),
+		ExtraHosts: in.ExtraHosts.AsList(":"),
+		NoCache:    in.NoCache,
+		Pull:       in.Pull,
 	}
 	b.Image = cmp.Or(b.Image, "localhost/"+s.app.Name+"-"+s.out.Name)
 	for name, value := range in.Args {
@@ -76,7 +87,9 @@ func (s *service) build() bool {
 	}
 	switch {
 	case len(in.Platforms) > 1:
-		s.fail("deploy cannot build multi-platform images", "export the image to a file with `docker buildx build` and upload it with `piccolo image push`", "build", "platforms")
+		s.fail("deploy cannot build multi-platform images",
+			"export the image to a file with `docker buildx build` and upload it with `piccolo image push`",
+			"build", "platforms")
 	case len(in.Platforms) == 1 && b.Platform == "":
 		b.Platform = in.Platforms[0]
 	}
@@ -128,7 +141,8 @@ func (s *service) image() {
 	case s.in.Image == "" && s.in.Provider == nil && !s.misspelled():
 		s.fail("no image specified", "add image: or build:")
 	case s.in.Build != nil:
-		s.warnAt("is ignored without `piccolo deploy --build`: the image is pulled from the cluster or its registry", "", "build")
+		s.warnAt("is ignored without `piccolo deploy --build`: the image is pulled from the cluster or its registry",
+			"", "build")
 	}
 	switch s.in.PullPolicy {
 	case "", types.PullPolicyMissing, types.PullPolicyIfNotPresent, types.PullPolicyBuild:

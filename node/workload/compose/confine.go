@@ -36,7 +36,8 @@ func staysInside(path string) bool {
 	return path == "" || filepath.IsLocal(path) && !strings.HasPrefix(path, "~")
 }
 
-const outsideHint = "only uploaded files can be read: use paths without .. relative to the Compose file, or run `piccolo deploy`"
+const outsideHint = "only uploaded files can be read: " +
+	"use paths without .. relative to the Compose file, or run `piccolo deploy`"
 
 func outside(path string) error {
 	return fmt.Errorf("%s is outside the Compose file's directory; %s", path, outsideHint)

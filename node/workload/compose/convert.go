@@ -33,7 +33,10 @@ func (p *project) convert(model map[string]any) bool {
 		Name: appName(p.compose.Name), Volumes: map[string]workload.Volume{}, Networks: map[string]workload.Network{},
 	}
 	if err := topology.ValidateName(p.app.Name); err != nil {
-		p.errors = append(p.errors, Finding{Message: fmt.Sprintf("cannot determine the app name: %v", err), Hint: "set it with -p or with name: in the file"})
+		p.errors = append(p.errors, Finding{
+			Message: fmt.Sprintf("cannot determine the app name: %v", err),
+			Hint:    "set it with -p or with name: in the file",
+		})
 	}
 	switch {
 	case len(p.compose.Services) > 0:
@@ -44,14 +47,18 @@ func (p *project) convert(model map[string]any) bool {
 		p.errors = append(p.errors, Finding{Message: "no services defined"})
 		return false
 	}
-	p.names, p.mirrored = map[string]string{}, map[string]bool{}
+	p.names = map[string]string{}
+	p.mirrored = map[string]bool{}
 	taken := map[string]string{}
 	for _, written := range slices.Sorted(maps.Keys(p.compose.Services)) {
 		name := p.serviceName(written)
 		if other, ok := taken[name]; ok {
-			p.fail(fmt.Sprintf("is renamed to %s, which conflicts with service %s", name, other), "rename one of them", "services", written)
+			p.fail(fmt.Sprintf("is renamed to %s, which conflicts with service %s", name, other),
+				"rename one of them",
+				"services", written)
 		}
-		p.names[written], taken[name] = name, written
+		p.names[written] = name
+		taken[name] = written
 	}
 	p.loadDeployed()
 	p.planSpace()
@@ -89,7 +96,8 @@ func (p *project) convert(model map[string]any) bool {
 func (p *project) serviceName(written string) string {
 	name := clusterName(written)
 	if name != written {
-		p.warnAt(fmt.Sprintf("is named %s in the cluster; containers can use either name", name), "", "services", written)
+		p.warnAt(fmt.Sprintf("is named %s in the cluster; containers can use either name", name),
+			"", "services", written)
 	}
 	return name
 }
@@ -118,7 +126,9 @@ func (p *project) aliases() {
 			use.Aliases = slices.DeleteFunc(use.Aliases, func(alias string) bool {
 				bad := strings.Trim(alias, hostLetters) != ""
 				if bad {
-					p.warnAt(fmt.Sprintf("%q is not a valid hostname and is ignored", alias), "use letters, digits and -", "services", p.written(s.Name))
+					p.warnAt(fmt.Sprintf("%q is not a valid hostname and is ignored", alias),
+						"use letters, digits and -",
+						"services", p.written(s.Name))
 				}
 				return bad
 			})
@@ -147,8 +157,11 @@ func (p *project) jobs() {
 			written := p.compose.Services[p.written(job.Name)]
 			if written.Restart == "" && (written.Deploy == nil || written.Deploy.RestartPolicy == nil) {
 				job.Spec.Restart.Policy = workload.RestartOnFailure
-			} else if job.Spec.Restart.Policy == workload.RestartAlways || job.Spec.Restart.Policy == workload.RestartUnlessStopped {
-				p.warnAt(fmt.Sprintf("the service always restarts, but %s waits for it to complete", s.Name), "use restart: on-failure", "services", written.Name, "restart")
+			} else if job.Spec.Restart.Policy == workload.RestartAlways ||
+				job.Spec.Restart.Policy == workload.RestartUnlessStopped {
+				p.warnAt(fmt.Sprintf("the service always restarts, but %s waits for it to complete", s.Name),
+					"use restart: on-failure",
+					"services", written.Name, "restart")
 			}
 		}
 	}
@@ -176,7 +189,9 @@ func (p *project) volumes() {
 			}
 			v, ok := p.compose.Volumes[m.Source]
 			if !ok {
-				p.fail(fmt.Sprintf("undefined volume %s", m.Source), fmt.Sprintf("add %q under the top-level volumes key", m.Source+":"), "services", p.written(s.Name), "volumes", "~"+m.Source)
+				p.fail(fmt.Sprintf("undefined volume %s", m.Source),
+					fmt.Sprintf("add %q under the top-level volumes key", m.Source+":"),
+					"services", p.written(s.Name), "volumes", "~"+m.Source)
 				continue
 			}
 			p.app.Volumes[m.Source] = workload.Volume{
@@ -204,7 +219,9 @@ func (p *project) networks() {
 			}
 			n, ok := p.compose.Networks[use.Name]
 			if !ok {
-				p.fail(fmt.Sprintf("undefined network %s", use.Name), fmt.Sprintf("add %q under the top-level networks key", use.Name+":"), "services", p.written(s.Name), "networks", use.Name)
+				p.fail(fmt.Sprintf("undefined network %s", use.Name),
+					fmt.Sprintf("add %q under the top-level networks key", use.Name+":"),
+					"services", p.written(s.Name), "networks", use.Name)
 				continue
 			}
 			p.app.Networks[use.Name] = p.network(use.Name, n)
@@ -225,9 +242,13 @@ func (p *project) network(key string, n types.NetworkConfig) workload.Network {
 	}
 	switch out.Driver {
 	case "overlay":
-		out.Driver, out.DriverOpts = "", nil // every network already spans all nodes
+		// Every network already spans all nodes.
+		out.Driver = ""
+		out.DriverOpts = nil
 	case "host", "none", "null":
-		p.fail("is not supported as a network driver", "use network_mode: "+strings.Replace(out.Driver, "null", "none", 1)+" in the service", "networks", key, "driver")
+		p.fail("is not supported as a network driver",
+			"use network_mode: "+strings.Replace(out.Driver, "null", "none", 1)+" in the service",
+			"networks", key, "driver")
 	case "bridge":
 		out.Driver = ""
 	}
@@ -248,7 +269,9 @@ func (p *project) network(key string, n types.NetworkConfig) workload.Network {
 		}
 		if pool.IPRange != "" && !p.addressed(key) {
 			p.fail("is not supported when Podman assigns the addresses",
-				"set ipv4_address for every service on the network, or run `podman network create` on the nodes and mark the network as external", "networks", key, "ipam", "config", index(i), "ip_range")
+				"set ipv4_address for every service on the network, "+
+					"or run `podman network create` on the nodes and mark the network as external",
+				"networks", key, "ipam", "config", index(i), "ip_range")
 		}
 	}
 	return out
@@ -282,7 +305,8 @@ func (p *project) object(kind workload.FileKind, key string, o types.FileObjectC
 	}
 	f := File{Kind: kind, Name: o.Name}
 	if o.Name == p.compose.Name+"_"+key {
-		f.Name, f.Own = p.app.Name+"_"+key, true
+		f.Name = p.app.Name + "_" + key
+		f.Own = true
 	}
 	if slices.ContainsFunc(p.files, func(x File) bool { return x.Kind == kind && x.Name == f.Name }) {
 		return f.Name, true
@@ -300,7 +324,8 @@ func (p *project) object(kind workload.FileKind, key string, o types.FileObjectC
 		} else if err == nil && info.Size() <= workload.MaxFileBytes {
 			f.Content, err = os.ReadFile(o.File)
 		} else if err == nil {
-			err = fmt.Errorf("%s is too large (%d bytes): the limit is %d", display(o.File, p.dir), info.Size(), workload.MaxFileBytes)
+			err = fmt.Errorf("%s is too large (%d bytes): the limit is %d",
+				display(o.File, p.dir), info.Size(), workload.MaxFileBytes)
 		}
 		if err != nil {
 			p.fail(err.Error(), "", section, key, "file")
@@ -309,7 +334,8 @@ func (p *project) object(kind workload.FileKind, key string, o types.FileObjectC
 	case o.Environment != "":
 		value, ok := p.env[o.Environment]
 		if o.Content != "" {
-			value, ok = o.Content, true
+			value = o.Content
+			ok = true
 		}
 		if !ok {
 			p.fail(fmt.Sprintf("variable %s is not set", o.Environment), "", section, key, "environment")
@@ -320,7 +346,8 @@ func (p *project) object(kind workload.FileKind, key string, o types.FileObjectC
 		f.Content = []byte(o.Content)
 	}
 	if len(f.Content) > workload.MaxFileBytes {
-		p.fail(fmt.Sprintf("is too large (%d bytes): the limit is %d", len(f.Content), workload.MaxFileBytes), "", section, key)
+		p.fail(fmt.Sprintf("is too large (%d bytes): the limit is %d", len(f.Content), workload.MaxFileBytes),
+			"", section, key)
 		return "", false
 	}
 	p.addFile(f)

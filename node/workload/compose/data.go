@@ -43,8 +43,10 @@ func protect(p *workload.Protection, key string, value any) (err error) {
 func period(value any, example string) (topology.Duration, error) {
 	text := fmt.Sprint(value)
 	d, err := time.ParseDuration(text)
-	if days, wrong := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); wrong == nil && strings.HasSuffix(text, "d") {
-		d, err = time.Duration(days)*24*time.Hour, nil
+	days, wrong := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16)
+	if wrong == nil && strings.HasSuffix(text, "d") {
+		d = time.Duration(days) * 24 * time.Hour
+		err = nil
 	}
 	if err != nil || d < 0 {
 		return 0, errors.New("must be a duration such as " + example)
@@ -131,7 +133,8 @@ func (p *project) pathExtensions(value any) {
 	for path, value := range all {
 		mounted := slices.ContainsFunc(p.app.Data(), func(d workload.Data) bool { return d.Path == path && path != "" })
 		if p.paths[path], ok = value.(map[string]any); !ok || !mounted {
-			p.fail("must be an absolute path that a service writes to, with keys such as copies", "", extension, "paths", path)
+			p.fail("must be an absolute path that a service writes to, with keys such as copies",
+				"", extension, "paths", path)
 		}
 		for key, value := range p.paths[path] {
 			if !slices.Contains(protectionKeys, key) {
@@ -170,7 +173,8 @@ func (p *project) protections() {
 				if first, taken := keys[key]; !taken {
 					keys[key] = line
 				} else if first.path[0] == "services" && fmt.Sprint(first.value) != fmt.Sprint(value) {
-					p.fail(fmt.Sprintf("differs from that of service %s, which also mounts %s", first.path[1], d.Name), "set it only once", line.path...)
+					p.fail(fmt.Sprintf("differs from that of service %s, which also mounts %s", first.path[1], d.Name),
+						"set it only once", line.path...)
 				}
 			}
 		}
@@ -180,7 +184,9 @@ func (p *project) protections() {
 	for _, s := range p.app.Services {
 		for _, key := range protectionKeys {
 			if _, ok := p.settings(s.Name)[key]; ok && !used[s.Name+"/"+key] {
-				p.fail("the service has no data that this applies to", "mount a named volume or a directory such as ./data", "services", p.written(s.Name), extension, key)
+				p.fail("the service has no data that this applies to",
+					"mount a named volume or a directory such as ./data",
+					"services", p.written(s.Name), extension, key)
 			}
 		}
 	}
@@ -215,14 +221,16 @@ func (p *project) protectData(d workload.Data, keys map[string]setting) {
 		p.app.Protections = map[string]workload.Protection{}
 	}
 	p.app.Protections[d.Source()] = out
-	if backup, _ := keys["backup"].value.(map[string]any); out.Backup.To != "" && out.Copies == nil && backup["stop"] == nil {
+	backup, _ := keys["backup"].value.(map[string]any)
+	if out.Backup.To != "" && out.Copies == nil && backup["stop"] == nil {
 		p.warnAt("files are backed up while the service runs, so the backup of a database may be inconsistent",
-			"for a database, set copies or backup: {to: "+out.Backup.To+", stop: true}; stop: false hides this note", keys["backup"].path...)
+			"for a database, set copies or backup: {to: "+out.Backup.To+", stop: true}; stop: false hides this note",
+			keys["backup"].path...)
 	}
 }
 
-// fileServers lets services move away from their NFS and CIFS volumes, which every node can mount. A service that is the
-// single writer of its files becomes exclusive. If it cannot be, the volume keeps its services on their node.
+// fileServers lets services move away from their NFS and CIFS volumes, which every node can mount. A service that is
+// the single writer of its files becomes exclusive. If it cannot be, the volume keeps its services on their node.
 func (p *project) fileServers() {
 	for _, d := range p.app.Data() {
 		own, _ := p.compose.Volumes[d.Source()].Extensions[extension].(map[string]any)
@@ -233,12 +241,15 @@ func (p *project) fileServers() {
 		for _, name := range d.Services {
 			s := p.app.Service(name)
 			writes := func(m workload.Mount) bool { return m.Source == d.Name && !m.ReadOnly }
-			if s.Mode == workload.ModeReplicated && s.Replicas <= 1 && !s.Exclusive && slices.ContainsFunc(s.Spec.Mounts, writes) {
+			single := s.Mode == workload.ModeReplicated && s.Replicas <= 1
+			if single && !s.Exclusive && slices.ContainsFunc(s.Spec.Mounts, writes) {
 				writers = append(writers, s)
 			}
 		}
 		if slices.ContainsFunc(writers, func(s *workload.Service) bool {
-			return p.settings(s.Name)["exclusive"] != nil || s.Update.Order == workload.OrderStartFirst || s.Rollback.Order == workload.OrderStartFirst
+			return p.settings(s.Name)["exclusive"] != nil ||
+				s.Update.Order == workload.OrderStartFirst ||
+				s.Rollback.Order == workload.OrderStartFirst
 		}) {
 			continue
 		}
@@ -249,8 +260,10 @@ func (p *project) fileServers() {
 			local := func(key string) bool { return !p.app.Volumes[key].Remote() && !p.app.Protections[key].Mirrored() }
 			pinned := s.Placement.Node != "" && p.settings(s.Name)["copies"] == nil
 			if s.Exclusive = !pinned && !slices.ContainsFunc(s.Spec.HomeVolumes(p.app.Volumes), local); s.Exclusive {
-				p.warnAt("the service is exclusive, so that it can move with a volume on a file server: it stops on a node without a master",
-					"set x-piccolo: {floating: false} on the volume to keep the service on one node instead", "services", p.written(s.Name), "volumes", "~"+d.Name+":")
+				p.warnAt("the service is exclusive, so that it can move with a volume on a file server: "+
+					"it stops on a node without a master",
+					"set x-piccolo: {floating: false} on the volume to keep the service on one node instead",
+					"services", p.written(s.Name), "volumes", "~"+d.Name+":")
 			}
 		}
 	}
@@ -290,16 +303,24 @@ func (p *project) mobility(s *workload.Service) {
 	if !given {
 		s.MoveAfter = topology.Duration(after)
 	}
-	s.Placement.Floating = given && s.Placement.Node == "" && s.Mode != workload.ModeGlobal &&
-		slices.ContainsFunc(s.Spec.Mounts, func(m workload.Mount) bool { return m.HostPath(nil) != "" && p.app.Protections[m.Source].Copies == nil })
-	written := slices.DeleteFunc(s.Spec.WrittenPaths(), func(path string) bool { return p.app.Protections[path].Mirrored() })
+	unprotectedHostPath := func(m workload.Mount) bool {
+		return m.HostPath(nil) != "" && p.app.Protections[m.Source].Copies == nil
+	}
+	mayMove := given && s.Placement.Node == "" && s.Mode != workload.ModeGlobal
+	s.Placement.Floating = mayMove && slices.ContainsFunc(s.Spec.Mounts, unprotectedHostPath)
+	written := slices.DeleteFunc(s.Spec.WrittenPaths(), func(path string) bool {
+		return p.app.Protections[path].Mirrored()
+	})
 	tied := bound != "" || s.Placement.Node != "" || len(written) > 0 && !s.Placement.Floating
 	switch {
 	case mirrored && tied: // the masters refuse it, or their forecast warns
 	case mirrored && behind != "":
-		p.warnAt(behind+" has no copies, and"+onEach, "use a named volume or a config instead", append(path, "volumes")...)
+		p.warnAt(behind+" has no copies, and"+onEach,
+			"use a named volume or a config instead",
+			append(path, "volumes")...)
 	case given && bound != "":
 		p.warnAt(fmt.Sprintf("the service cannot move: its volume %s is stored on one node", bound),
-			"set x-piccolo: {floating: true} on the volume to let the service start elsewhere with an empty volume", append(path, extension, "move_after")...)
+			"set x-piccolo: {floating: true} on the volume to let the service start elsewhere with an empty volume",
+			append(path, extension, "move_after")...)
 	}
 }

@@ -42,7 +42,8 @@ func (p *project) loadDeployed() {
 	}
 	if at := slices.IndexFunc(p.fetched.Omitted, p.lacks); at >= 0 {
 		p.errors = append(p.errors, Finding{
-			Message: fmt.Sprintf("this fetched project lacks %s, and the cluster has no project of app %s to take it from",
+			Message: fmt.Sprintf("this fetched project lacks %s, "+
+				"and the cluster has no project of app %s to take it from",
 				p.fetched.Omitted[at].Path, p.app.Name),
 			Hint: fromOriginal,
 		})
@@ -284,7 +285,9 @@ func (s *service) keepDeployedMode(use *workload.SecretUse, file string) bool {
 	if s.folder == "" && s.folder.exists(file) && !s.isUntouched(s.relativePath(file)) {
 		return false
 	}
-	use.UID, use.GID, use.Mode = before.UID, before.GID, before.Mode
+	use.UID = before.UID
+	use.GID = before.GID
+	use.Mode = before.Mode
 	return true
 }
 

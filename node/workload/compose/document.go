@@ -84,7 +84,8 @@ func nodeOf(v reflect.Value, optional bool) *yaml.Node {
 			add(key, nodeOf(value, omit))
 		}
 	case reflect.Slice:
-		n.Kind, n.Style = yaml.SequenceNode, yaml.FlowStyle
+		n.Kind = yaml.SequenceNode
+		n.Style = yaml.FlowStyle
 		for _, element := range v.Seq2() {
 			item := nodeOf(element, false)
 			n.Content = append(n.Content, item)
@@ -107,16 +108,19 @@ func nodeOf(v reflect.Value, optional bool) *yaml.Node {
 // textNode returns a string that is written on one line, without control characters.
 func textNode(text string) *yaml.Node {
 	special := strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) ||
-		slices.Contains([]string{"y", "n", "yes", "no", "on", "off", "<<"}, strings.ToLower(text)) // special in YAML 1.1
+		// These words are special in YAML 1.1.
+		slices.Contains([]string{"y", "n", "yes", "no", "on", "off", "<<"}, strings.ToLower(text))
 	return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: text, Style: only(special, yaml.DoubleQuotedStyle)}
 }
 
 // Diff returns the values that differ between the results of Export for two apps, sorted by key.
 func Diff(from, to workload.App) []workload.Difference {
-	from, to = from.Clone(), to.Clone()
+	from = from.Clone()
+	to = to.Clone()
 	for i := range from.Services {
 		old := &from.Services[i]
-		if now := to.Service(old.Name); now != nil && now.Spec.Image != old.Spec.Image { // the image explains its own constraints
+		if now := to.Service(old.Name); now != nil && now.Spec.Image != old.Spec.Image {
+			// The image explains its own constraints.
 			old.Placement.Constraints = old.OwnConstraints()
 			now.Placement.Constraints = now.OwnConstraints()
 		}
@@ -148,7 +152,10 @@ func differences(path string, a, b *yaml.Node) (out []workload.Difference) {
 	for _, key := range slices.Sorted(maps.Keys(children)) {
 		out = append(out, differences(path+"."+key, children[key][0], children[key][1])...)
 	}
-	if from, to := oneLine(only(len(children) == 0, a)), oneLine(only(len(children) == 0, b)); from != to {
+	leaf := len(children) == 0
+	from := oneLine(only(leaf, a))
+	to := oneLine(only(leaf, b))
+	if from != to {
 		out = append(out, workload.Difference{Key: path[1:], From: from, To: to})
 	}
 	return out

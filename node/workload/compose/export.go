@@ -41,7 +41,12 @@ func describe(app workload.App) []doc {
 			x["floating"] = &v.Floating
 		}
 		volumes[key] = &doc{
-			"name": v.Name, "external": v.External, "driver": v.Driver, "driver_opts": v.DriverOpts, "labels": v.Labels, extension: x,
+			"name":        v.Name,
+			"external":    v.External,
+			"driver":      v.Driver,
+			"driver_opts": v.DriverOpts,
+			"labels":      v.Labels,
+			extension:     x,
 		}
 	}
 	for source, p := range app.Protections {
@@ -50,11 +55,21 @@ func describe(app workload.App) []doc {
 		}
 	}
 	for key, n := range app.Networks {
-		d := doc{"name": n.Name, "external": n.External, "internal": n.Internal, "driver": n.Driver, "driver_opts": n.DriverOpts,
-			"labels": n.Labels, "enable_ipv6": n.IPv6, "ipam": doc{"config": mapped(n.Subnets, func(subnet string) any {
-				outside := func(gateway string) bool { return !workload.Within(gateway, subnet) }
-				return doc{"subnet": subnet, "gateway": strings.Join(slices.DeleteFunc(slices.Clone(n.Gateways), outside), "")}
-			})}}
+		subnets := mapped(n.Subnets, func(subnet string) any {
+			outside := func(gateway string) bool { return !workload.Within(gateway, subnet) }
+			gateways := slices.DeleteFunc(slices.Clone(n.Gateways), outside)
+			return doc{"subnet": subnet, "gateway": strings.Join(gateways, "")}
+		})
+		d := doc{
+			"name":        n.Name,
+			"external":    n.External,
+			"internal":    n.Internal,
+			"driver":      n.Driver,
+			"driver_opts": n.DriverOpts,
+			"labels":      n.Labels,
+			"enable_ipv6": n.IPv6,
+			"ipam":        doc{"config": subnets},
+		}
 		networks[key] = d
 		if key != "default" {
 			networks[key] = &d
@@ -62,8 +77,20 @@ func describe(app workload.App) []doc {
 	}
 	return []doc{
 		{"name": app.Name},
-		{extension: doc{"timezone": app.Timezone, "mqtt": app.Broker, "signals": app.Signals, "paths": paths, "stay_local": app.StaysLocal}},
-		{"services": services}, {"volumes": volumes}, {"networks": networks}, {"secrets": secrets}, {"configs": configs},
+		{
+			extension: doc{
+				"timezone":   app.Timezone,
+				"mqtt":       app.Broker,
+				"signals":    app.Signals,
+				"paths":      paths,
+				"stay_local": app.StaysLocal,
+			},
+		},
+		{"services": services},
+		{"volumes": volumes},
+		{"networks": networks},
+		{"secrets": secrets},
+		{"configs": configs},
 	}
 }
 
@@ -77,7 +104,9 @@ func implied(app workload.App) []workload.Service {
 		compose: &types.Project{Volumes: types.Volumes{}},
 	}
 	for key, v := range app.Volumes {
-		p.compose.Volumes[key] = types.VolumeConfig{Extensions: types.Extensions{extension: map[string]any{"floating": v.Floating}}}
+		p.compose.Volumes[key] = types.VolumeConfig{
+			Extensions: types.Extensions{extension: map[string]any{"floating": v.Floating}},
+		}
 	}
 	for i, s := range app.Services {
 		p.names[s.Name] = s.Name
@@ -96,17 +125,49 @@ func describeSpec(service workload.Service, configs, secrets doc) doc {
 		dependencies[on.Service] = doc{"condition": on.Condition, "required": unless(!on.Optional, true)}
 	}
 	d := doc{
-		"image": s.Image, "pull_policy": unless(s.PullPolicy, workload.PullMissing), "platform": s.Platform,
-		"command": s.Command, "entrypoint": s.Entrypoint, "environment": s.Env, "labels": s.Labels, "annotations": s.Annotations,
-		"hostname": s.Hostname, "domainname": s.Domainname, "user": s.User, "group_add": s.GroupAdd, "working_dir": s.WorkingDir,
-		"tty": s.TTY, "stdin_open": s.StdinOpen, "init": s.Init, "depends_on": dependencies,
-		"ports": mapped(s.Ports, describePort), "expose": s.Expose, "networks": describeNetworks(s.Networks),
-		"network_mode": s.NetworkMode, "extra_hosts": s.ExtraHosts, "dns": s.DNS, "dns_search": s.DNSSearch, "dns_opt": s.DNSOptions,
-		"secrets": describeFiles(s.Secrets, "/run/secrets/", secrets), "configs": describeFiles(s.Configs, "/", configs),
-		"privileged": s.Privileged, "cap_add": s.CapAdd, "cap_drop": s.CapDrop, "security_opt": s.SecurityOpt, "read_only": s.ReadOnly,
-		"pid": s.PIDMode, "ipc": s.IPCMode, "sysctls": s.Sysctls, "ulimits": s.Ulimits, "shm_size": sizeText(s.ShmSize),
-		"oom_score_adj": unless(s.OOMScoreAdj, -500*service.Priority.Rank()), "healthcheck": s.Health, "logging": s.Logging,
-		"restart": s.Restart.Policy, "stop_signal": s.StopSignal, "stop_grace_period": unless(s.StopGrace, topology.Duration(defaultGrace)),
+		"image":             s.Image,
+		"pull_policy":       unless(s.PullPolicy, workload.PullMissing),
+		"platform":          s.Platform,
+		"command":           s.Command,
+		"entrypoint":        s.Entrypoint,
+		"environment":       s.Env,
+		"labels":            s.Labels,
+		"annotations":       s.Annotations,
+		"hostname":          s.Hostname,
+		"domainname":        s.Domainname,
+		"user":              s.User,
+		"group_add":         s.GroupAdd,
+		"working_dir":       s.WorkingDir,
+		"tty":               s.TTY,
+		"stdin_open":        s.StdinOpen,
+		"init":              s.Init,
+		"depends_on":        dependencies,
+		"ports":             mapped(s.Ports, describePort),
+		"expose":            s.Expose,
+		"networks":          describeNetworks(s.Networks),
+		"network_mode":      s.NetworkMode,
+		"extra_hosts":       s.ExtraHosts,
+		"dns":               s.DNS,
+		"dns_search":        s.DNSSearch,
+		"dns_opt":           s.DNSOptions,
+		"secrets":           describeFiles(s.Secrets, "/run/secrets/", secrets),
+		"configs":           describeFiles(s.Configs, "/", configs),
+		"privileged":        s.Privileged,
+		"cap_add":           s.CapAdd,
+		"cap_drop":          s.CapDrop,
+		"security_opt":      s.SecurityOpt,
+		"read_only":         s.ReadOnly,
+		"pid":               s.PIDMode,
+		"ipc":               s.IPCMode,
+		"sysctls":           s.Sysctls,
+		"ulimits":           s.Ulimits,
+		"shm_size":          sizeText(s.ShmSize),
+		"oom_score_adj":     unless(s.OOMScoreAdj, -500*service.Priority.Rank()),
+		"healthcheck":       s.Health,
+		"logging":           s.Logging,
+		"restart":           s.Restart.Policy,
+		"stop_signal":       s.StopSignal,
+		"stop_grace_period": unless(s.StopGrace, topology.Duration(defaultGrace)),
 		"devices": append(mapped(s.Devices, func(d workload.Device) any {
 			return doc{"source": d.Source, "target": d.Target, "permissions": unless(d.Permissions, "rwm")}
 		}), mapped(s.CDI, describeCDI)...),
@@ -114,7 +175,8 @@ func describeSpec(service workload.Service, configs, secrets doc) doc {
 	if host := s.SharesNetwork(); host != "" && dependencies[host] == nil { // service:NAME would add a dependency
 		d["network_mode"] = "container:" + host
 	}
-	short := slices.IndexFunc(s.Mounts, func(m workload.Mount) bool { return len(m.Options) > 0 }) // only tmpfs has options
+	// Only tmpfs has options.
+	short := slices.IndexFunc(s.Mounts, func(m workload.Mount) bool { return len(m.Options) > 0 })
 	if short < 0 {
 		short = len(s.Mounts)
 	}
@@ -134,8 +196,13 @@ func describePort(p workload.PublishedPort) any {
 	if p.HostIP == "" && p.HostPort > 0 && !p.OwnNode {
 		return strings.TrimSuffix(fmt.Sprintf("%d:%d/%s", p.HostPort, p.ContainerPort, p.Protocol), "/tcp")
 	}
-	return doc{"host_ip": p.HostIP, "published": p.HostPort, "target": p.ContainerPort, "protocol": unless(p.Protocol, "tcp"),
-		"mode": only(p.OwnNode, "host")}
+	return doc{
+		"host_ip":   p.HostIP,
+		"published": p.HostPort,
+		"target":    p.ContainerPort,
+		"protocol":  unless(p.Protocol, "tcp"),
+		"mode":      only(p.OwnNode, "host"),
+	}
 }
 
 func describeNetworks(uses []workload.NetworkUse) doc {
@@ -165,22 +232,40 @@ func describeMount(m workload.Mount) any {
 		return m.Source + ":" + m.Target + only(m.ReadOnly, ":ro")
 	}
 	return doc{
-		"type": m.Type, "source": m.Source, "target": m.Target, "read_only": m.ReadOnly,
-		"bind":   doc{"propagation": m.Propagation, "selinux": m.SELinux, "create_host_path": only(bind, &m.CreatePath)},
-		"volume": doc{"nocopy": m.NoCopy, "subpath": m.Subpath}, "tmpfs": doc{"size": sizeText(m.Size), "mode": only(!m.Shared(), m.Mode)},
-		extension: doc{"scratch": m.Scratch, "group": m.Group, "mode": only(m.Shared() && m.Mode != 0, fmt.Sprintf("%04o", m.Mode))},
+		"type":      m.Type,
+		"source":    m.Source,
+		"target":    m.Target,
+		"read_only": m.ReadOnly,
+		"bind": doc{
+			"propagation":      m.Propagation,
+			"selinux":          m.SELinux,
+			"create_host_path": only(bind, &m.CreatePath),
+		},
+		"volume": doc{"nocopy": m.NoCopy, "subpath": m.Subpath},
+		"tmpfs":  doc{"size": sizeText(m.Size), "mode": only(!m.Shared(), m.Mode)},
+		extension: doc{
+			"scratch": m.Scratch,
+			"group":   m.Group,
+			"mode":    only(m.Shared() && m.Mode != 0, fmt.Sprintf("%04o", m.Mode)),
+		},
 	}
 }
 
 func describeTmpfs(m workload.Mount) any {
-	options := []string{only(m.Size != 0, "size="+sizeText(m.Size)), only(m.Mode != 0, fmt.Sprintf("mode=%o", m.Mode)), only(m.ReadOnly, "ro")}
+	options := []string{
+		only(m.Size != 0, "size="+sizeText(m.Size)),
+		only(m.Mode != 0, fmt.Sprintf("mode=%o", m.Mode)),
+		only(m.ReadOnly, "ro"),
+	}
 	options = slices.DeleteFunc(append(options, m.Options...), func(option string) bool { return option == "" })
 	return strings.TrimSuffix(m.Target+":"+strings.Join(options, ","), ":")
 }
 
 // describeFiles also declares the files in all. dir is the directory of their default target.
 func describeFiles(uses []workload.SecretUse, dir string, all doc) []any {
-	uses = slices.DeleteFunc(slices.Clone(uses), func(u workload.SecretUse) bool { return u.Env != "" || u.FromProject() })
+	uses = slices.DeleteFunc(slices.Clone(uses), func(u workload.SecretUse) bool {
+		return u.Env != "" || u.FromProject()
+	})
 	return mapped(uses, func(u workload.SecretUse) any {
 		all[u.Name] = doc{"external": true}
 		if u == (workload.SecretUse{Name: u.Name, Target: dir + u.Name, Mode: 0o444}) {
@@ -197,7 +282,8 @@ func describeDeploy(s workload.Service) doc {
 	spread := func(label string) any { return doc{"spread": "node.labels." + label} }
 	r := s.Spec.Restart
 	return doc{
-		"mode": unless(s.Mode, workload.ModeReplicated), "replicas": only(s.Mode == workload.ModeReplicated, unless(s.Replicas, 1)),
+		"mode":     unless(s.Mode, workload.ModeReplicated),
+		"replicas": only(s.Mode == workload.ModeReplicated, unless(s.Replicas, 1)),
 		"placement": doc{
 			"constraints": mapped(s.Placement.Constraints, func(c workload.Constraint) any { return c.String() }),
 			"preferences": mapped(s.Placement.Spread, spread), "max_replicas_per_node": s.Placement.MaxPerNode,
@@ -211,7 +297,8 @@ func describeDeploy(s workload.Service) doc {
 }
 
 func describeExtension(s, implied workload.Service) doc {
-	variables, uploads := doc{}, doc{}
+	variables := doc{}
+	uploads := doc{}
 	for _, u := range s.Spec.Secrets {
 		if u.Env != "" {
 			variables[u.Env] = u.Name
@@ -221,11 +308,20 @@ func describeExtension(s, implied workload.Service) doc {
 	}
 	describeDeliveries(s.Spec, uploads)
 	x := doc{
-		"exclusive": s.Exclusive, "move_after": unless(s.MoveAfter, implied.MoveAfter), "offline": doc{"stop_after": s.Spec.StopAfter},
-		"pin": s.Placement.Node, "beside": only(!slices.Equal(s.Placement.Beside, implied.Placement.Beside), &s.Placement.Beside),
-		"devices": only(s.Placement.DevicesAlone, "exclusive"), "logs": s.Logs, "egress": only(s.Spec.Egress != nil, &s.Spec.Egress),
-		"rules": s.Rules, "autoscale": s.Autoscale, "priority": s.Priority, "secret_env": variables, "project_files": uploads,
-		"probes": doc{"live": describeProbe(s.Spec.Live), "ready": describeProbe(s.Spec.Ready)},
+		"exclusive":     s.Exclusive,
+		"move_after":    unless(s.MoveAfter, implied.MoveAfter),
+		"offline":       doc{"stop_after": s.Spec.StopAfter},
+		"pin":           s.Placement.Node,
+		"beside":        only(!slices.Equal(s.Placement.Beside, implied.Placement.Beside), &s.Placement.Beside),
+		"devices":       only(s.Placement.DevicesAlone, "exclusive"),
+		"logs":          s.Logs,
+		"egress":        only(s.Spec.Egress != nil, &s.Spec.Egress),
+		"rules":         s.Rules,
+		"autoscale":     s.Autoscale,
+		"priority":      s.Priority,
+		"secret_env":    variables,
+		"project_files": uploads,
+		"probes":        doc{"live": describeProbe(s.Spec.Live), "ready": describeProbe(s.Spec.Ready)},
 	}
 	if s.Placement.Floating {
 		x["move_after"] = &s.MoveAfter

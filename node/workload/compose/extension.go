@@ -26,7 +26,9 @@ func (s *service) extension() {
 	value := s.in.Extensions[extension]
 	keys, ok := value.(map[string]any)
 	if !ok && value != nil {
-		s.fail("must be a mapping", "valid keys are exclusive, move_after, offline, pin, beside, site, devices, metrics, logs, host, rules, copies and backup", extension)
+		s.fail("must be a mapping",
+			"valid keys are exclusive, move_after, offline, pin, beside, site, devices, metrics, logs, host, rules, "+
+				"copies and backup", extension)
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		s.setting(key, keys)
@@ -60,8 +62,10 @@ func (s *service) setting(key string, keys map[string]any) bool {
 		}
 		return s.must(ok && !slices.Contains(s.out.Placement.Beside, ""), "must be a list of the app's services", key)
 	case "site":
-		s.out.Placement.Constraints = append(s.out.Placement.Constraints, workload.Constraint{Key: workload.SiteConstraint, Value: text})
-		return s.must(text != "" && topology.ValidateLabel(topology.SiteLabel, text) == nil, "must be a site name (letters, digits, '.', '_' and '-')", key)
+		atSite := workload.Constraint{Key: workload.SiteConstraint, Value: text}
+		s.out.Placement.Constraints = append(s.out.Placement.Constraints, atSite)
+		valid := text != "" && topology.ValidateLabel(topology.SiteLabel, text) == nil
+		return s.must(valid, "must be a site name (letters, digits, '.', '_' and '-')", key)
 	case "devices":
 		s.out.Placement.DevicesAlone = len(s.out.Spec.Devices) > 0
 		return s.must(text == "exclusive", `must be "exclusive"`, key) &&
@@ -99,8 +103,10 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "host", "path", "port", "certificate", "protocol", "trusted_proxies", "allow_from", "basic_auth":
 		return s.webSetting(key, keys)
 	}
-	return s.must(false, "unknown key: use exclusive, move_after, offline, pin, beside, site, devices, metrics, logs, host, path, port, "+
-		"certificate, protocol, trusted_proxies, allow_from, basic_auth, rules, autoscale, priority, egress, probes, secret_env, copies, max_loss, size, history or backup", key)
+	return s.must(false,
+		"unknown key: use exclusive, move_after, offline, pin, beside, site, devices, metrics, logs, host, path, "+
+			"port, certificate, protocol, trusted_proxies, allow_from, basic_auth, rules, autoscale, priority, "+
+			"egress, probes, secret_env, copies, max_loss, size, history or backup", key)
 }
 
 // webSetting is like setting, for the keys that describe a website.
@@ -113,10 +119,12 @@ func (s *service) webSetting(key string, keys map[string]any) bool {
 			return false
 		}
 		s.out.Web.Secret, _ = keys["certificate"].(string)
-		s.out.Web.H2C, s.out.Web.TLS = keys["protocol"] == "h2c", keys["protocol"] == "https"
+		s.out.Web.H2C = keys["protocol"] == "h2c"
+		s.out.Web.TLS = keys["protocol"] == "https"
 		return s.trustedProxies(keys["trusted_proxies"]) && s.access(keys)
 	case "path":
-		if text = strings.TrimSuffix(fmt.Sprint(value), "/"); s.out.Web != nil { // keys are sorted, so host came first
+		text = strings.TrimSuffix(fmt.Sprint(value), "/")
+		if s.out.Web != nil { // keys are sorted, so host came first
 			s.out.Web.Path = text
 		}
 		err := workload.ValidateWebPath(text)
@@ -125,13 +133,15 @@ func (s *service) webSetting(key string, keys map[string]any) bool {
 		return s.must(text != "", "must be the name of a secret that contains a certificate and its key", key) &&
 			s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 	case "protocol":
-		return s.must(text == "http" || text == "https" || text == "h2c", "must be http, https, or h2c for a service that supports only HTTP/2", key) &&
+		known := text == "http" || text == "https" || text == "h2c"
+		return s.must(known, "must be http, https, or h2c for a service that supports only HTTP/2", key) &&
 			s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 	}
 	return s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 }
 
-// access converts allow_from and basic_auth. An empty value is an error, so that an unset variable cannot open a website.
+// access converts allow_from and basic_auth. An empty value is an error, so that an unset variable cannot open a
+// website.
 func (s *service) access(keys map[string]any) bool {
 	from, limited := keys["allow_from"]
 	secret, guarded := keys["basic_auth"]
@@ -147,15 +157,26 @@ func (s *service) access(keys map[string]any) bool {
 		}
 	}
 	_, err := a.Networks()
-	if !s.must(err == nil, fmt.Sprint(err), "allow_from") ||
-		!s.must(!limited || a.AllowFrom != "", "must list addresses or networks, such as [192.168.1.0/24]", "allow_from") ||
-		!s.must(!guarded || workload.ValidateFileName(a.BasicAuth) == nil, "must be the name of a secret with USER:PASSWORD lines", "basic_auth") {
+	if !s.must(err == nil, fmt.Sprint(err), "allow_from") {
 		return false
 	}
-	if slices.ContainsFunc(s.out.Spec.Ports, func(p workload.PublishedPort) bool { return p.ContainerPort == a.Port }) || s.out.Spec.NetworkMode == "host" {
-		s.warnAlways(fmt.Sprintf("port %d is also reachable directly, where allow_from and basic_auth do not apply", a.Port), "do not publish it", extension, "host")
+	hasNetworks := !limited || a.AllowFrom != ""
+	if !s.must(hasNetworks, "must list addresses or networks, such as [192.168.1.0/24]", "allow_from") {
+		return false
 	}
-	s.out.Web.Port, s.out.Web.Access = 0, a
+	validSecret := !guarded || workload.ValidateFileName(a.BasicAuth) == nil
+	if !s.must(validSecret, "must be the name of a secret with USER:PASSWORD lines", "basic_auth") {
+		return false
+	}
+	isWebPort := func(p workload.PublishedPort) bool { return p.ContainerPort == a.Port }
+	if slices.ContainsFunc(s.out.Spec.Ports, isWebPort) || s.out.Spec.NetworkMode == "host" {
+		s.warnAlways(
+			fmt.Sprintf("port %d is also reachable directly, where allow_from and basic_auth do not apply", a.Port),
+			"do not publish it",
+			extension, "host")
+	}
+	s.out.Web.Port = 0
+	s.out.Web.Access = a
 	return true
 }
 
@@ -192,7 +213,8 @@ func (s *service) web(host string, port any) *workload.Web {
 	}
 	if port != nil {
 		n, err := strconv.Atoi(fmt.Sprint(port))
-		if out.Port = n; !s.must(err == nil && n > 0 && n < 1<<16, "must be a container port between 1 and 65535", "port") {
+		out.Port = n
+		if !s.must(err == nil && n > 0 && n < 1<<16, "must be a container port between 1 and 65535", "port") {
 			return nil
 		}
 		return out
@@ -214,13 +236,17 @@ func (s *service) web(host string, port any) *workload.Web {
 			continue
 		}
 		if err != nil || out.Port > 0 {
-			s.fail("the service has several ports", "set the HTTP port next to host, such as port: 8080", extension, "host")
+			s.fail("the service has several ports",
+				"set the HTTP port next to host, such as port: 8080",
+				extension, "host")
 			return nil
 		}
 		out.Port = n
 	}
 	if out.Port == 0 {
-		s.fail("the service declares no TCP port", "set the HTTP port next to host, such as port: 8080", extension, "host")
+		s.fail("the service declares no TCP port",
+			"set the HTTP port next to host, such as port: 8080",
+			extension, "host")
 		return nil
 	}
 	return out
@@ -329,7 +355,8 @@ func (p *project) volumeExtension(name string) {
 				p.fail(err.Error(), "", "volumes", name, extension, key)
 			}
 		} else if key != "floating" {
-			p.fail("unknown key: use copies, max_loss, size, history, backup or floating", "", "volumes", name, extension, key)
+			p.fail("unknown key: use copies, max_loss, size, history, backup or floating",
+				"", "volumes", name, extension, key)
 		} else if _, ok := boolean(keys[key]); !ok {
 			p.fail("must be true or false", "", "volumes", name, extension, key)
 		}

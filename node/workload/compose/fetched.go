@@ -59,7 +59,8 @@ func WriteProject(dir *os.Root, p workload.Project) error {
 	return nil
 }
 
-// WriteFile creates a file of a project, and fails if it exists. It ignores the umask, because containers get the modes.
+// WriteFile creates a file of a project, and fails if it exists. It ignores the umask, because containers get the
+// modes.
 func WriteFile(dir *os.Root, f workload.ProjectFile) error {
 	if f.Directory {
 		return makeDirectory(dir, f.Path)

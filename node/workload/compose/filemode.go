@@ -11,8 +11,8 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// keepMode gives a secret or config the mode of its file where that matters, because Docker Compose mounts the file itself.
-// A private file stays private only if its reader is known: the deploying user's ID means nothing on a node.
+// keepMode gives a secret or config the mode of its file where that matters, because Docker Compose mounts the file
+// itself. A private file stays private only if its reader is known: the deploying user's ID means nothing on a node.
 func (s *service) keepMode(use *workload.SecretUse, file string) {
 	info, err := s.folder.stat(file)
 	dir, dirErr := s.folder.stat(s.dir)
@@ -31,12 +31,17 @@ func (s *service) keepMode(use *workload.SecretUse, file string) {
 	switch {
 	case f == nil:
 	case private && givenToContainerUser():
-		use.UID, use.GID, use.Mode = f.Uid, f.Gid, mode
+		use.UID = f.Uid
+		use.GID = f.Gid
+		use.Mode = mode
 	case private && numeric:
 		gid, _ := strconv.Atoi(cmp.Or(group, user)) // 0 for a name
-		use.UID, use.GID, use.Mode = uid, max(gid, 0), mode|0o400
+		use.UID = uid
+		use.GID = max(gid, 0)
+		use.Mode = mode | 0o400
 	case private && slices.ContainsFunc(s.files, isPrivateKey):
-		s.warnAt(use.Target+" is readable for every user of the container, so programs such as ssh and PostgreSQL refuse the key",
+		s.warnAt(use.Target+" is readable for every user of the container, "+
+			"so programs such as ssh and PostgreSQL refuse the key",
 			"give the service a numeric user, or set uid and mode: 0400 for the file", "user")
 	case mode&0o100 != 0:
 		use.Mode = mode | 0o555

@@ -31,7 +31,8 @@ type Finding struct {
 func (f Finding) Kind() string {
 	path := strings.Split(f.Key, ".")
 	if len(path) > 2 {
-		path[0], path[1] = path[2], ""
+		path[0] = path[2]
+		path[1] = ""
 	}
 	if f.Hint != "" {
 		return path[0] + ": " + f.Hint
@@ -77,7 +78,12 @@ func (e *Error) Error() string {
 // tidy sorts findings by location and removes duplicates.
 func tidy(all []Finding) []Finding {
 	lean.SortStableFunc(all, func(a, b Finding) int {
-		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Key, b.Key), cmp.Compare(a.Message, b.Message))
+		return cmp.Or(
+			cmp.Compare(a.File, b.File),
+			cmp.Compare(a.Line, b.Line),
+			cmp.Compare(a.Key, b.Key),
+			cmp.Compare(a.Message, b.Message),
+		)
 	})
 	return slices.Compact(all)
 }

@@ -20,17 +20,20 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// allowPreStart adds pre_start to the schema of compose-go, which predates that key. Its entries then stay in the model, also
-// those of included and extended files. The rules restrict their keys.
+// allowPreStart adds pre_start to the schema of compose-go, which predates that key. Its entries then stay in the
+// model, also those of included and extended files. The rules restrict their keys.
 var allowPreStart = lean.Once(func() {
-	const keys = `"pre_start": {"type": "array", "items": {"$ref": "#/definitions/service"}}, "per_replica": {"type": ["boolean", "string"]}, `
+	const keys = `"pre_start": {"type": "array", "items": {"$ref": "#/definitions/service"}}, ` +
+		`"per_replica": {"type": ["boolean", "string"]}, `
 	schema.Schema = strings.Replace(schema.Schema, `"post_start":`, keys+`"post_start":`, 1)
 })
 
 // addHookRules adds the rules for hooks to those of a service.
 func addHookRules(service map[string]rule) {
 	exec := used("command", "user", "privileged", "working_dir", "environment")
-	step := with(used("image", "entrypoint", "per_replica", "secrets", "configs", "cap_add", "cap_drop", "security_opt", "read_only", "cpus", "mem_limit"), exec)
+	stepKeys := used("image", "entrypoint", "per_replica", "secrets", "configs",
+		"cap_add", "cap_drop", "security_opt", "read_only", "cpus", "mem_limit")
+	step := with(stepKeys, exec)
 	step["volumes"] = service["volumes"]
 	service["pre_start"] = rule{keys: step}
 	service["post_start"] = rule{keys: exec}
@@ -60,7 +63,8 @@ func (s *service) hooks(model any) {
 		var in types.ServiceConfig
 		keys, _ := step.(map[string]any)
 		if err := guarded(func() error {
-			if _, err := transform.Canonical(map[string]any{"services": map[string]any{"step": keys}}, false); err != nil {
+			asService := map[string]any{"services": map[string]any{"step": keys}}
+			if _, err := transform.Canonical(asService, false); err != nil {
 				return err
 			}
 			return loader.Transform(keys, &in)
@@ -141,7 +145,9 @@ func (s *service) step(in types.ServiceConfig, n int) {
 			continue
 		}
 		inherits, ok := boolean(x[key])
-		out.Isolated = h.must(key == "inherit", "unknown key: use inherit, secret_env or timeout", key) && h.must(ok, "must be true or false", key) && !inherits
+		out.Isolated = h.must(key == "inherit", "unknown key: use inherit, secret_env or timeout", key) &&
+			h.must(ok, "must be true or false", key) &&
+			!inherits
 	}
 	own := h.out.Spec
 	spec := &s.out.Spec
@@ -154,13 +160,19 @@ func (s *service) step(in types.ServiceConfig, n int) {
 	spec.PreStart = append(spec.PreStart, out)
 	for _, m := range own.Mounts {
 		if m.Type == workload.MountBind && !path.IsAbs(m.Source) {
-			h.fail("a hook cannot have its own project files", "mount them in the service, whose mounts the hook inherits", "volumes", "~"+m.Target)
+			h.fail("a hook cannot have its own project files",
+				"mount them in the service, whose mounts the hook inherits",
+				"volumes", "~"+m.Target)
 			continue
 		}
 		m.Step = n + 1
 		spec.Mounts = append(spec.Mounts, m)
 	}
-	for to, uses := range map[*[]workload.SecretUse][]workload.SecretUse{&spec.Secrets: own.Secrets, &spec.Configs: own.Configs} {
+	filesByList := map[*[]workload.SecretUse][]workload.SecretUse{
+		&spec.Secrets: own.Secrets,
+		&spec.Configs: own.Configs,
+	}
+	for to, uses := range filesByList {
 		for _, u := range uses {
 			u.Step = n + 1
 			*to = append(*to, u)
@@ -196,7 +208,9 @@ func (s *service) mountExtension(in types.ServiceVolumeConfig, out *workload.Mou
 		ok = ok && err == nil
 	}
 	if !ok || in.Type != types.VolumeTypeVolume {
-		s.fail("has an invalid x-piccolo", `a mount of type volume accepts {scratch: NAME, mode: "2770", group: 2000}`, "volumes", "~"+in.Target)
+		s.fail("has an invalid x-piccolo",
+			`a mount of type volume accepts {scratch: NAME, mode: "2770", group: 2000}`,
+			"volumes", "~"+in.Target)
 	}
 }
 
@@ -205,7 +219,13 @@ func describeHooks(service workload.Service, d, configs, secrets doc) {
 	for key, hooks := range service.Spec.Hooks() {
 		var list []any
 		for n, h := range hooks {
-			out := doc{"command": h.Command, "user": h.User, "working_dir": h.WorkingDir, "environment": h.Env, "privileged": h.Privileged}
+			out := doc{
+				"command":     h.Command,
+				"user":        h.User,
+				"working_dir": h.WorkingDir,
+				"environment": h.Env,
+				"privileged":  h.Privileged,
+			}
 			out[extension] = doc{"timeout": h.Timeout}
 			list = append(list, out)
 			if key != "pre_start" {
@@ -219,11 +239,19 @@ func describeHooks(service workload.Service, d, configs, secrets doc) {
 				}
 			}
 			maps.Copy(out, doc{
-				"image": cmp.Or(h.Image, only(h.Isolated, service.Spec.Image)), "entrypoint": h.Entrypoint, "per_replica": true,
-				"cap_add": h.CapAdd, "cap_drop": h.CapDrop, "security_opt": h.SecurityOpt, "read_only": h.ReadOnly,
-				"cpus": h.Limits.CPU, "mem_limit": sizeText(h.Limits.Memory), "volumes": mapped(own.Mounts, describeMount),
-				"secrets": describeFiles(own.Secrets, "/run/secrets/", secrets), "configs": describeFiles(own.Configs, "/", configs),
-				extension: doc{"inherit": unless(!h.Isolated, true), "secret_env": variables, "timeout": h.Timeout},
+				"image":        cmp.Or(h.Image, only(h.Isolated, service.Spec.Image)),
+				"entrypoint":   h.Entrypoint,
+				"per_replica":  true,
+				"cap_add":      h.CapAdd,
+				"cap_drop":     h.CapDrop,
+				"security_opt": h.SecurityOpt,
+				"read_only":    h.ReadOnly,
+				"cpus":         h.Limits.CPU,
+				"mem_limit":    sizeText(h.Limits.Memory),
+				"volumes":      mapped(own.Mounts, describeMount),
+				"secrets":      describeFiles(own.Secrets, "/run/secrets/", secrets),
+				"configs":      describeFiles(own.Configs, "/", configs),
+				extension:      doc{"inherit": unless(!h.Isolated, true), "secret_env": variables, "timeout": h.Timeout},
 			})
 		}
 		d[key] = list

@@ -34,7 +34,8 @@ func Identify(o Options) (Identity, error) {
 	if err != nil && (name == "" || !errors.Is(err, ErrNoFile)) {
 		return Identity{}, err
 	}
-	written, services := "", map[string]string{}
+	written := ""
+	services := map[string]string{}
 	for _, s := range p.sources {
 		for _, doc := range s.docs {
 			if n := nodeAt(root(doc), "name"); n != nil && s.main {
@@ -43,7 +44,8 @@ func Identify(o Options) (Identity, error) {
 			all := nodeAt(root(doc), "services")
 			for i := 0; all != nil && i+1 < len(all.Content); i += 2 {
 				service := all.Content[i].Value
-				services[service], services[clusterName(service)] = clusterName(service), clusterName(service)
+				services[service] = clusterName(service)
+				services[clusterName(service)] = clusterName(service)
 				if n := nodeAt(all.Content[i+1], "container_name"); n != nil {
 					container := p.expand(cmp.Or(n.Alias, n).Value)
 					services[container] = cmp.Or(services[container], clusterName(service))
@@ -62,7 +64,8 @@ func appName(project string) string { return strings.Trim(strings.ReplaceAll(pro
 func (p *project) locate(o Options) ([]string, error) {
 	start := p.dir
 	for dir := start; p.env["COMPOSE_FILE"] == ""; dir = filepath.Dir(dir) {
-		if slices.ContainsFunc(defaultFiles, func(name string) bool { return p.folder.exists(filepath.Join(dir, name)) }) {
+		existsInDir := func(name string) bool { return p.folder.exists(filepath.Join(dir, name)) }
+		if slices.ContainsFunc(defaultFiles, existsInDir) {
 			p.dir = dir
 			break
 		} else if dir == filepath.Dir(dir) {
@@ -95,7 +98,10 @@ func (p *project) enable(model map[string]any, names []string) {
 	for _, name := range names {
 		at := slices.IndexFunc(known, func(written string) bool { return clusterName(written) == clusterName(name) })
 		if at < 0 {
-			p.errors = append(p.errors, Finding{Message: "service or file " + name + " not found", Hint: "the services are " + strings.Join(known, ", ")})
+			p.errors = append(p.errors, Finding{
+				Message: "service or file " + name + " not found",
+				Hint:    "the services are " + strings.Join(known, ", "),
+			})
 			continue
 		}
 		service, _ := services[known[at]].(map[string]any)
@@ -110,7 +116,8 @@ func (p *project) enable(model map[string]any, names []string) {
 
 // narrowed returns r with only the files, imports and builds that Options.Services need.
 func (p *project) narrowed(r Result, o Options) Result {
-	if r.Dir = p.dir; p.compose == nil {
+	r.Dir = p.dir
+	if p.compose == nil {
 		return r
 	}
 	for _, written := range slices.Sorted(maps.Keys(p.compose.DisabledServices)) {
@@ -135,7 +142,9 @@ func (p *project) narrowed(r Result, o Options) Result {
 		}
 	}
 	selected := r.App
-	selected.Services = slices.DeleteFunc(slices.Clone(r.App.Services), func(s workload.Service) bool { return !slices.Contains(r.Selected, s.Name) })
+	selected.Services = slices.DeleteFunc(slices.Clone(r.App.Services), func(s workload.Service) bool {
+		return !slices.Contains(r.Selected, s.Name)
+	})
 	r.Files = slices.DeleteFunc(r.Files, func(f File) bool { return len(selected.Uses(f.Kind, f.Name)) == 0 })
 	r.Imports = slices.DeleteFunc(r.Imports, func(i Import) bool { return selected.Service(i.Service) == nil })
 	r.Layered = slices.DeleteFunc(r.Layered, func(l Layered) bool { return !selected.Uploaded(l.Secret) })

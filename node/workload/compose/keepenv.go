@@ -113,8 +113,8 @@ func (c *collector) includedEnvFiles() (files []string) {
 	return files
 }
 
-// addEnvFile adds an env file without the variables that only secrets use. It returns the file's path, or "" if the file
-// is not part of the project.
+// addEnvFile adds an env file without the variables that only secrets use. It returns the file's path, or "" if the
+// file is not part of the project.
 func (c *collector) addEnvFile(file string) string {
 	rel := c.projectPath(file)
 	if rel == "" || rel == VariablesFile {

@@ -30,9 +30,9 @@ func (a archive) layeredSize() (int64, error) {
 	return size, err
 }
 
-// Write calls add for each layer, with a function that writes it as a tar.gz archive. Where a layer ends depends on the name
-// and size of that file alone, so an edit leaves the other layers as they are. Directories have a layer of their own,
-// because their times change with their contents.
+// Write calls add for each layer, with a function that writes it as a tar.gz archive. Where a layer ends depends on the
+// name and size of that file alone, so an edit leaves the other layers as they are. Directories have a layer of their
+// own, because their times change with their contents.
 func (l Layered) Write(add func(write func(io.Writer) error) error) error {
 	type entry struct {
 		header *tar.Header

@@ -31,26 +31,26 @@ type Options struct {
 	// compose.yml, docker-compose.yml or docker-compose.yaml in Dir, plus its override file.
 	Files []string
 	Stdin io.Reader
-	// Dir is the project directory. It defaults to the directory of the first file, which is searched for in the working
-	// directory and its parents.
+	// Dir is the project directory. It defaults to the directory of the first file, which is searched for in the
+	// working directory and its parents.
 	Dir string
 	// ProjectName overrides COMPOSE_PROJECT_NAME, the file's "name" and the
 	// directory's name.
 	ProjectName string
-	// EnvFiles replace .env in Dir, and default to COMPOSE_ENV_FILES. Env, the caller's environment, takes precedence over
-	// them.
+	// EnvFiles replace .env in Dir, and default to COMPOSE_ENV_FILES. Env, the caller's environment, takes precedence
+	// over them.
 	EnvFiles []string
 	Env      map[string]string
 	// Profiles lists the profiles to enable. It defaults to COMPOSE_PROFILES.
 	Profiles []string
-	// Services, if set, selects the services to deploy, and enables their profiles. Their dependencies are selected too,
-	// unless NoDeps is set.
+	// Services, if set, selects the services to deploy, and enables their profiles. Their dependencies are selected
+	// too, unless NoDeps is set.
 	Services []string
 	NoDeps   bool
 	// Keep returns the node to pin a service with bind mounts to. If Keep is nil, no service is pinned automatically.
 	Keep func(app, service string) Home
-	// Past, if set, makes the project's files come along: read-only directories become secrets, and writable paths move to
-	// the app's own space. It is called at most once.
+	// Past, if set, makes the project's files come along: read-only directories become secrets, and writable paths move
+	// to the app's own space. It is called at most once.
 	Past func(app string) Past
 	// Deployed, if set, makes Load return the Project. Its result supplies what a fetched project lacks.
 	Deployed func(app string) Deployed
@@ -76,9 +76,11 @@ type Result struct {
 	Dirs []string
 	// Imports lists the files to copy to the nodes first. It is empty if Options.Within is set.
 	Imports []Import
-	// Writable lists the project paths that services write to. App names their earlier deliveries until Deliver changes that.
+	// Writable lists the project paths that services write to. App names their earlier deliveries until Deliver changes
+	// that.
 	Writable []Writable
-	// Layered lists the read-only directories whose layers must be pushed first. Their secrets in Files then get their content.
+	// Layered lists the read-only directories whose layers must be pushed first. Their secrets in Files then get their
+	// content.
 	Layered []Layered
 	// Mounted lists the project paths that the selected services mount.
 	Mounted []MountedPath
@@ -105,7 +107,8 @@ type File struct {
 	Content []byte
 	// Source is the path, as in the Compose file, of the project files that a secret holds.
 	Source string
-	// Base is the secret with the files of Source that a fetched project lacks. Deleted lists those that it must not supply.
+	// Base is the secret with the files of Source that a fetched project lacks. Deleted lists those that it must not
+	// supply.
 	Base    string   `json:",omitempty"`
 	Deleted []string `json:",omitempty"`
 }
@@ -113,7 +116,9 @@ type File struct {
 // defaultFiles and defaultOverrides are in search order.
 var (
 	defaultFiles     = []string{"compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"}
-	defaultOverrides = []string{"compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml"}
+	defaultOverrides = []string{
+		"compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml",
+	}
 )
 
 // Load reads Compose files as compose-go does. If the files are invalid, it returns an *Error with all findings, and
@@ -121,7 +126,13 @@ var (
 func Load(ctx context.Context, o Options) (Result, error) {
 	logrus.SetLevel(logrus.ErrorLevel) // compose-go's relevant warnings are reported as Findings
 	allowPreStart()
-	p := &project{folder: folder(o.Within), keep: o.Keep, past: o.Past, buildAll: o.Build, uploaded: map[string]string{}}
+	p := &project{
+		folder:   folder(o.Within),
+		keep:     o.Keep,
+		past:     o.Past,
+		buildAll: o.Build,
+		uploaded: map[string]string{},
+	}
 	p.askDeployed = o.Deployed
 	p.inputs.variables = map[string]bool{}
 	if err := p.prepare(o); errors.As(err, new(*Error)) {
@@ -144,8 +155,18 @@ func Load(ctx context.Context, o Options) (Result, error) {
 	if len(p.errors) > 0 {
 		return Result{Warnings: tidy(p.warnings)}, &Error{Findings: tidy(p.errors)}
 	}
-	r := Result{App: p.app, Text: p.text, Warnings: tidy(p.warnings), Files: p.files, Dirs: p.dirs, Imports: p.imports, Builds: p.builds}
-	r.Writable, r.Layered, r.OwnName = p.writable, p.layered, p.hasOwnName()
+	r := Result{
+		App:      p.app,
+		Text:     p.text,
+		Warnings: tidy(p.warnings),
+		Files:    p.files,
+		Dirs:     p.dirs,
+		Imports:  p.imports,
+		Builds:   p.builds,
+	}
+	r.Writable = p.writable
+	r.Layered = p.layered
+	r.OwnName = p.hasOwnName()
 	r = p.narrowed(r, o)
 	r.Project = p.collect(r.Selected)
 	return r, nil
@@ -306,7 +327,8 @@ func (p *project) checkLineEnds(path string) error {
 	if abs, err := filepath.Abs(path); err == nil {
 		path = abs
 	}
-	if info, err := p.folder.stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxFile { // a pipe can be read only once
+	// Only regular files are read here, because a pipe can be read only once.
+	if info, err := p.folder.stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxFile {
 		return nil
 	}
 	if text, _ := os.ReadFile(path); afterCR.Compiled().Match(text) {
@@ -337,12 +359,17 @@ func (p *project) defaults() ([]string, error) {
 			}
 		}
 		if len(there) > 1 {
-			p.warnings = append(p.warnings, Finding{File: there[0], Message: "is used instead of " + strings.Join(there[1:], ", ") + " in the same directory"})
+			p.warnings = append(p.warnings, Finding{
+				File:    there[0],
+				Message: "is used instead of " + strings.Join(there[1:], ", ") + " in the same directory",
+			})
 		}
 		if len(there) > 0 {
 			files = append(files, filepath.Join(p.dir, there[0]))
 		} else if len(files) == 0 {
-			return nil, fmt.Errorf("%w in %s (tried %s): specify one with -f", ErrNoFile, p.dir, strings.Join(defaultFiles, ", "))
+			return nil, fmt.Errorf("%w in %s (tried %s): specify one with -f",
+				ErrNoFile, p.dir,
+				strings.Join(defaultFiles, ", "))
 		}
 	}
 	return files, nil
@@ -353,7 +380,8 @@ func (p *project) open(name string, stdin io.Reader) error {
 	if remote(name) {
 		return fmt.Errorf("%s: remote files are not supported: download the file first", name)
 	}
-	path, shown := name, "standard input"
+	path := name
+	shown := "standard input"
 	var r io.Reader = stdin
 	if name != "-" {
 		var err error
@@ -371,7 +399,8 @@ func (p *project) open(name string, stdin io.Reader) error {
 			return err
 		}
 		defer f.Close()
-		r, shown = f, display(path, p.dir)
+		r = f
+		shown = display(path, p.dir)
 	} else if stdin == nil {
 		return errors.New("standard input is not available")
 	}
@@ -456,7 +485,13 @@ func guarded(call func() error) (err error) {
 func (p *project) version(s *source) {
 	for _, doc := range s.docs {
 		if key, _ := child(root(doc), "version", 0); key != nil {
-			p.warnings = append(p.warnings, Finding{File: s.name, Line: key.Line, Key: "version", Message: "is obsolete and is ignored", Minor: true})
+			p.warnings = append(p.warnings, Finding{
+				File:    s.name,
+				Line:    key.Line,
+				Key:     "version",
+				Message: "is obsolete and is ignored",
+				Minor:   true,
+			})
 		}
 	}
 	if s.main {
@@ -502,7 +537,10 @@ func (p *project) warn(f Finding) {
 
 // remote reports whether name refers to a remote file.
 func remote(name string) bool {
-	return strings.Contains(name, "://") || strings.HasPrefix(name, "git@") || strings.HasPrefix(name, "github.com/") || strings.HasPrefix(name, "oci:")
+	return strings.Contains(name, "://") ||
+		strings.HasPrefix(name, "git@") ||
+		strings.HasPrefix(name, "github.com/") ||
+		strings.HasPrefix(name, "oci:")
 }
 
 // refuse is a resource loader that rejects remote files.
@@ -511,7 +549,8 @@ type refuse struct{}
 func (refuse) Accept(path string) bool { return remote(path) }
 
 func (refuse) Load(_ context.Context, path string) (string, error) {
-	return "", fmt.Errorf("%s: remote files are not supported: save the file next to the Compose file and include the copy", path)
+	return "", fmt.Errorf(
+		"%s: remote files are not supported: save the file next to the Compose file and include the copy", path)
 }
 
 func (refuse) Dir(path string) string { return path }

@@ -25,24 +25,35 @@ func (s *service) mounts() {
 		if !ok {
 			continue
 		}
-		out := workload.Mount{Type: workload.MountType(in.Type), Source: in.Source, Target: clean(in.Target), ReadOnly: in.ReadOnly}
+		out := workload.Mount{
+			Type:     workload.MountType(in.Type),
+			Source:   in.Source,
+			Target:   clean(in.Target),
+			ReadOnly: in.ReadOnly,
+		}
 		switch in.Type {
 		case types.VolumeTypeVolume:
 			if in.Volume != nil {
-				out.NoCopy, out.Subpath = in.Volume.NoCopy, in.Volume.Subpath
+				out.NoCopy = in.Volume.NoCopy
+				out.Subpath = in.Volume.Subpath
 			}
 		case types.VolumeTypeBind:
 			out.Source = clean(in.Source)
 			if in.Bind != nil {
-				out.Propagation, out.SELinux, out.CreatePath = in.Bind.Propagation, in.Bind.SELinux, bool(in.Bind.CreateHostPath)
+				out.Propagation = in.Bind.Propagation
+				out.SELinux = in.Bind.SELinux
+				out.CreatePath = bool(in.Bind.CreateHostPath)
 			}
 		case types.VolumeTypeTmpfs:
 			out.Source = ""
 			if in.Tmpfs != nil {
-				out.Size, out.Mode = int64(in.Tmpfs.Size), in.Tmpfs.Mode
+				out.Size = int64(in.Tmpfs.Size)
+				out.Mode = in.Tmpfs.Mode
 			}
 		default:
-			s.fail(fmt.Sprintf("mount type %q is not supported", in.Type), "use volume, bind or tmpfs, or configs for your own files", "volumes", "~"+in.Target)
+			s.fail(fmt.Sprintf("mount type %q is not supported", in.Type),
+				"use volume, bind or tmpfs, or configs for your own files",
+				"volumes", "~"+in.Target)
 			continue
 		}
 		s.mountExtension(in, &out)
@@ -72,7 +83,9 @@ func (s *service) driveless(in types.ServiceVolumeConfig) (types.ServiceVolumeCo
 		return in, true
 	}
 	if strings.HasPrefix(in.Target, "/") {
-		s.fail(fmt.Sprintf("%s is a Windows path, but nodes run Linux", in.Source), "use a named volume or a path on the nodes", "volumes", "~"+in.Target)
+		s.fail(fmt.Sprintf("%s is a Windows path, but nodes run Linux", in.Source),
+			"use a named volume or a path on the nodes",
+			"volumes", "~"+in.Target)
 		return in, false
 	}
 	const longer = "volume-"
@@ -86,7 +99,11 @@ func (s *service) driveless(in types.ServiceVolumeConfig) (types.ServiceVolumeCo
 }
 
 func hasDrive(path string) bool {
-	return len(path) > 2 && path[1] == ':' && strings.ContainsRune(`/\\`, rune(path[2])) && (path[0]|0x20) >= 'a' && (path[0]|0x20) <= 'z'
+	if len(path) <= 2 || path[1] != ':' {
+		return false
+	}
+	letter := path[0] | 0x20 // in lower case
+	return letter >= 'a' && letter <= 'z' && strings.ContainsRune(`/\\`, rune(path[2]))
 }
 
 // binds warns about the host paths that the service mounts, and pins the service to the node that has them.
@@ -110,8 +127,8 @@ func (s *service) binds() {
 	s.out.Placement.Node = cmp.Or(s.out.Placement.Node, home.Node)
 }
 
-// uploadAsConfig converts a read-only bind mount of a project file to a config, because the nodes do not have the file. It
-// reports whether it did so.
+// uploadAsConfig converts a read-only bind mount of a project file to a config, because the nodes do not have the file.
+// It reports whether it did so.
 func (s *service) uploadAsConfig(m workload.Mount) bool {
 	if m.Type != workload.MountBind || !m.ReadOnly || onEveryBoard(m.Source) {
 		return false
@@ -134,12 +151,19 @@ func (s *service) uploadAsConfig(m workload.Mount) bool {
 	if key == "" {
 		return false
 	}
-	name, ok := s.object(workload.KindConfig, key, types.FileObjectConfig{Name: s.compose.Name + "_" + key, File: m.Source})
+	config := types.FileObjectConfig{Name: s.compose.Name + "_" + key, File: m.Source}
+	name, ok := s.object(workload.KindConfig, key, config)
 	if !ok {
 		return false
 	}
-	s.out.Spec.Configs = append(s.out.Spec.Configs, workload.SecretUse{Name: name, Target: m.Target, Mode: uint32(info.Mode().Perm() | 0o444)})
-	s.warnAt(fmt.Sprintf("%s is uploaded to the cluster as config %s", written(shown), name), "deploy again after changing the file", "volumes", "~"+m.Target)
+	s.out.Spec.Configs = append(s.out.Spec.Configs, workload.SecretUse{
+		Name:   name,
+		Target: m.Target,
+		Mode:   uint32(info.Mode().Perm() | 0o444),
+	})
+	s.warnAt(fmt.Sprintf("%s is uploaded to the cluster as config %s", written(shown), name),
+		"deploy again after changing the file",
+		"volumes", "~"+m.Target)
 	return true
 }
 
@@ -183,7 +207,8 @@ func (s *service) bind(m *workload.Mount, home Home) {
 	if isDockerSocket(m.Source) {
 		message, hint := socketNote(s.in.Image)
 		s.warnAt(message, hint, "volumes", "~"+m.Source)
-		m.Source, m.CreatePath = workload.PodmanSocket, false
+		m.Source = workload.PodmanSocket
+		m.CreatePath = false
 		return
 	}
 	if onEveryBoard(m.Source) {
@@ -196,16 +221,21 @@ func (s *service) bind(m *workload.Mount, home Home) {
 	const free = "if the path exists on every node, set x-piccolo: {move_after: 1s} to let the service run anywhere"
 	switch {
 	case home.Here:
-		if m.CreatePath && home.Paths[m.Target] != m.Source && !s.folder.exists(m.Source) { // do not recreate a path that was mounted before: its data is missing
+		// Do not recreate a path that was mounted before: its data is missing.
+		if m.CreatePath && home.Paths[m.Target] != m.Source && !s.folder.exists(m.Source) {
 			s.dirs = append(s.dirs, m.Source)
 		}
 		s.warnAt(fmt.Sprintf("%s is a host path, so "+withFiles, shown, home.Node), free, "volumes", "~"+m.Target)
 		return
 	case home.Node != "":
-		if kept := home.Paths[m.Target]; kept != "" && (shown != m.Source || isPersonal(m.Source) && path.Base(kept) == path.Base(m.Source)) {
+		kept := home.Paths[m.Target]
+		sameName := path.Base(kept) == path.Base(m.Source)
+		if kept != "" && (shown != m.Source || isPersonal(m.Source) && sameName) {
 			m.Source = kept // the node has the files at a different path
 		}
-		s.warnAt(fmt.Sprintf("%s refers to the host path %s, so "+withFiles, shown, m.Source, home.Node), free+"; set x-piccolo: {pin: NODE} to move it without its files", "volumes", "~"+m.Target)
+		s.warnAt(fmt.Sprintf("%s refers to the host path %s, so "+withFiles, shown, m.Source, home.Node),
+			free+"; set x-piccolo: {pin: NODE} to move it without its files",
+			"volumes", "~"+m.Target)
 		return
 	}
 	effect := s.effect(*m)
@@ -214,11 +244,14 @@ func (s *service) bind(m *workload.Mount, home Home) {
 		hint := "use a named volume for data that the service writes, and configs for files that it reads"
 		if info, err := s.folder.stat(m.Source); err == nil && info.Mode().IsRegular() {
 			m.CreatePath = false // do not create a directory in place of a file
-			if hint = "append :ro to upload it to the cluster as a config"; info.Size() > workload.MaxFileBytes {
+			hint = "append :ro to upload it to the cluster as a config"
+			if info.Size() > workload.MaxFileBytes {
 				hint = fmt.Sprintf("the file is too large for a config: the limit is %d KiB", workload.MaxFileBytes>>10)
 			}
 		}
-		s.warnAt(fmt.Sprintf("%s refers to %s on the node that runs the service, not on this machine", shown, m.Source)+effect, hint, "volumes", "~"+m.Target)
+		message := fmt.Sprintf("%s refers to %s on the node that runs the service, not on this machine",
+			shown, m.Source)
+		s.warnAt(message+effect, hint, "volumes", "~"+m.Target)
 		return
 	}
 	hint := "use a named volume or x-piccolo: {pin: NODE}"
@@ -229,7 +262,9 @@ func (s *service) bind(m *workload.Mount, home Home) {
 		if isPersonal(m.Source) {
 			s.keepPath(m, path.Base(m.Source))
 		}
-		s.warnAt(m.Source+" is a path on the node that runs the service"+effect, "set x-piccolo: {pin: NODE} if a node already has the files", "volumes", "~"+m.Target)
+		s.warnAt(m.Source+" is a path on the node that runs the service"+effect,
+			"set x-piccolo: {pin: NODE} if a node already has the files",
+			"volumes", "~"+m.Target)
 		return
 	}
 	s.warnAt(m.Source+onEach, hint, "volumes", "~"+m.Target)
@@ -252,19 +287,24 @@ func (s *service) keepPath(m *workload.Mount, relative string) {
 		return
 	}
 	before := s.keep(s.app.Name, s.out.Name)
-	if kept := before.Paths[m.Target]; !before.Here && strings.HasSuffix(kept, path.Join("/", relative)) && (before.Node == "" || before.Node == s.out.Placement.Node) {
+	kept := before.Paths[m.Target]
+	sameNode := before.Node == "" || before.Node == s.out.Placement.Node
+	if !before.Here && strings.HasSuffix(kept, path.Join("/", relative)) && sameNode {
 		m.Source = kept
 	}
 }
 
 // mirroredBind is like bind for a directory that gets copies. The pin then only records where its first contents are.
 func (s *service) mirroredBind(m *workload.Mount, home Home) {
-	shown, notes := written(display(m.Source, s.dir)), len(s.warnings)
-	if s.bind(m, home); home.Node != "" {
+	shown := written(display(m.Source, s.dir))
+	notes := len(s.warnings)
+	s.bind(m, home)
+	if home.Node != "" {
 		s.warnings = s.warnings[:notes]
 	}
 	s.mirrored[m.Source] = true
-	s.warnAt(shown+" is copied to a protected disk once; after that, the service no longer reads or writes the directory itself",
+	s.warnAt(shown+" is copied to a protected disk once; "+
+		"after that, the service no longer reads or writes the directory itself",
 		"use `piccolo volume export` to get the current files", "volumes", "~"+m.Target)
 }
 
@@ -321,15 +361,24 @@ func (s *service) devices() {
 	}
 	for _, in := range s.in.Devices {
 		if strings.Contains(in.Source, "=") && !strings.HasPrefix(in.Source, "/") {
-			if in.Target != "" && in.Target != in.Source { // the short syntax splits gpu=0:1, and gpu=0 is another device
-				s.fail("a CDI device cannot have a target", "if its name contains a colon, write {source: NAME, target: NAME}", "devices", "~"+in.Source)
+			if in.Target != "" && in.Target != in.Source {
+				// The short syntax splits gpu=0:1, and gpu=0 is another device.
+				s.fail("a CDI device cannot have a target",
+					"if its name contains a colon, write {source: NAME, target: NAME}",
+					"devices", "~"+in.Source)
 			}
 			s.out.Spec.CDI = append(s.out.Spec.CDI, in.Source)
 			continue
 		}
-		out := workload.Device{Source: clean(in.Source), Target: clean(cmp.Or(in.Target, in.Source)), Permissions: cmp.Or(in.Permissions, "rwm")}
+		out := workload.Device{
+			Source:      clean(in.Source),
+			Target:      clean(cmp.Or(in.Target, in.Source)),
+			Permissions: cmp.Or(in.Permissions, "rwm"),
+		}
 		if !strings.HasPrefix(out.Source, "/dev/") {
-			s.fail(fmt.Sprintf("%q is not a path under /dev", in.Source), "use the device's path on the node, such as /dev/ttyUSB0, or a CDI name", "devices", "~"+in.Source)
+			s.fail(fmt.Sprintf("%q is not a path under /dev", in.Source),
+				"use the device's path on the node, such as /dev/ttyUSB0, or a CDI name",
+				"devices", "~"+in.Source)
 			continue
 		}
 		s.out.Spec.Devices = append(s.out.Spec.Devices, out)
@@ -349,7 +398,8 @@ func (s *service) gpus(requests []types.DeviceRequest, path ...string) {
 			}
 		}
 		if len(ids) == 0 || r.Driver != "" && r.Driver != "nvidia" {
-			s.fail("supports only all NVIDIA GPUs, one, or device_ids", "list CDI names under devices, such as nvidia.com/gpu=1", path...)
+			s.fail("supports only all NVIDIA GPUs, one, or device_ids",
+				"list CDI names under devices, such as nvidia.com/gpu=1", path...)
 		}
 		for _, id := range ids {
 			s.out.Spec.CDI = append(s.out.Spec.CDI, "nvidia.com/gpu="+id)
@@ -392,14 +442,18 @@ func isHere(ip net.IP) bool {
 // portNotes warns about ports that are published on a node-specific address.
 func (s *service) portNotes(home Home) {
 	for _, ip := range s.boardAddresses() {
-		message, hint := fmt.Sprintf("%s refers to whichever node runs the service", ip), "set x-piccolo: {pin: NODE} to pin the service, or remove the address to publish the port on every node"
+		message := fmt.Sprintf("%s refers to whichever node runs the service", ip)
+		hint := "set x-piccolo: {pin: NODE} to pin the service, or remove the address to publish the port on every node"
 		switch {
 		case home.Node != "" && !isHere(ip):
-			message, hint = fmt.Sprintf("%s must be an address of %s, which the service is pinned to", ip, home.Node), ""
+			message = fmt.Sprintf("%s must be an address of %s, which the service is pinned to", ip, home.Node)
+			hint = ""
 		case home.Here:
-			message, hint = fmt.Sprintf(onlyHere, ip, home.Node), "remove the address to let the service run anywhere"
+			message = fmt.Sprintf(onlyHere, ip, home.Node)
+			hint = "remove the address to let the service run anywhere"
 		case home.Node != "":
-			message, hint = fmt.Sprintf("%s is on %s, which the service is pinned to", ip, home.Node), ""
+			message = fmt.Sprintf("%s is on %s, which the service is pinned to", ip, home.Node)
+			hint = ""
 		case s.out.Placement.Node != "":
 			continue
 		case !ip.IsLoopback():
@@ -416,11 +470,16 @@ func (s *service) home() Home {
 	x, _ := s.in.Extensions[extension].(map[string]any)
 	_, moves := x["move_after"]
 	moves = moves && x["copies"] == nil // with copies, the files are taken from the pinned node and then move along
-	if s.keep == nil || moves || at.Node != "" || len(at.Constraints)+len(at.Spread) > 0 || s.out.Mode != workload.ModeReplicated || s.out.Replicas > 1 {
+	placed := at.Node != "" || len(at.Constraints)+len(at.Spread) > 0
+	single := s.out.Mode == workload.ModeReplicated && s.out.Replicas <= 1
+	if s.keep == nil || moves || placed || !single {
 		return Home{}
 	}
 	files := slices.ContainsFunc(s.out.Spec.Mounts, func(m workload.Mount) bool {
-		return m.Type == workload.MountBind && !onEveryBoard(m.Source) && !workload.PathWithin(m.Source, workload.AppsDir) || s.bound(m) != ""
+		if m.Type == workload.MountBind {
+			return !onEveryBoard(m.Source) && !workload.PathWithin(m.Source, workload.AppsDir)
+		}
+		return s.bound(m) != ""
 	})
 	published := s.boardAddresses()
 	if !files && len(published) == 0 {
@@ -428,7 +487,8 @@ func (s *service) home() Home {
 	}
 	home := s.keep(s.app.Name, s.out.Name)
 	// The service belongs on the node that has the device or address, unless its files are already on a node.
-	elsewhere := slices.ContainsFunc(s.out.Spec.Devices, func(d workload.Device) bool { return !s.folder.exists(d.Source) }) ||
+	missing := func(d workload.Device) bool { return !s.folder.exists(d.Source) }
+	elsewhere := slices.ContainsFunc(s.out.Spec.Devices, missing) ||
 		slices.ContainsFunc(published, func(ip net.IP) bool { return !isHere(ip) })
 	if elsewhere && (!files || home.Here && home.Paths == nil) {
 		return Home{}
@@ -451,12 +511,17 @@ func (s *service) bound(m workload.Mount) string {
 
 // boundNote warns about a named volume that bind mounts a host path.
 func (s *service) boundNote(path, target string, home Home) {
-	message, hint := path+onEach, "set x-piccolo: {pin: NODE} to pin the service to one node"
-	switch free := "if the path exists on every node, set x-piccolo: {floating: true} on the volume to let the service run anywhere"; {
+	message := path + onEach
+	hint := "set x-piccolo: {pin: NODE} to pin the service to one node"
+	const free = "if the path exists on every node, " +
+		"set x-piccolo: {floating: true} on the volume to let the service run anywhere"
+	switch {
 	case home.Here:
-		message, hint = fmt.Sprintf(onlyHere, path, home.Node), free
+		message = fmt.Sprintf(onlyHere, path, home.Node)
+		hint = free
 	case home.Node != "":
-		message, hint = fmt.Sprintf("%s is on %s, which the service is pinned to", path, home.Node), free
+		message = fmt.Sprintf("%s is on %s, which the service is pinned to", path, home.Node)
+		hint = free
 	case s.out.Placement.Node != "":
 		hint = ""
 	}

@@ -29,7 +29,8 @@ func (s *service) networking() {
 	case strings.HasPrefix(mode, "service:"), strings.HasPrefix(mode, "container:"):
 		spec.NetworkMode = s.sharedNetwork()
 	default:
-		s.fail(fmt.Sprintf("%q is not supported", mode), "use host, none or service:NAME, or list the network under networks", "network_mode")
+		s.fail(fmt.Sprintf("%q is not supported", mode),
+			"use host, none or service:NAME, or list the network under networks", "network_mode")
 	}
 	for _, name := range s.in.NetworksByPriority() {
 		use := workload.NetworkUse{Name: name}
@@ -60,7 +61,8 @@ func (s *service) sharedNetwork() string {
 		}
 		host, ok := s.compose.Services[name]
 		if !ok {
-			s.fail(fmt.Sprintf("no service matches %q", s.in.NetworkMode), "define that service in the same file", "network_mode")
+			s.fail(fmt.Sprintf("no service matches %q", s.in.NetworkMode),
+				"define that service in the same file", "network_mode")
 			return ""
 		}
 		mode = host.NetworkMode
@@ -73,7 +75,8 @@ func (s *service) sharedNetwork() string {
 		"dns_opt":     len(s.in.DNSOpts) > 0,
 	} {
 		if has && name != s.written {
-			s.fail(fmt.Sprintf("must be set on service %s, whose network this service shares", name), "move it there", key)
+			s.fail(fmt.Sprintf("must be set on service %s, whose network this service shares", name),
+				"move it there", key)
 		}
 	}
 	if mode == "host" || mode == "none" {
@@ -119,7 +122,9 @@ func (s *service) ports() {
 		if in.Published != "" {
 			n, err := strconv.Atoi(in.Published)
 			if err != nil {
-				s.fail(fmt.Sprintf("cannot publish one container port on the range %q", in.Published), "specify a single port", "ports", "~"+in.Published)
+				s.fail(fmt.Sprintf("cannot publish one container port on the range %q", in.Published),
+					"specify a single port",
+					"ports", "~"+in.Published)
 				continue
 			}
 			out.HostPort = n
@@ -127,7 +132,8 @@ func (s *service) ports() {
 		s.out.Spec.Ports = append(s.out.Spec.Ports, out)
 	}
 	if len(s.out.Spec.Ports) > 0 && s.out.Spec.NetworkMode == "host" {
-		s.warnAt("is ignored with network_mode: host, because the container uses the node's ports directly", "", "ports")
+		s.warnAt("is ignored with network_mode: host, because the container uses the node's ports directly",
+			"", "ports")
 		s.out.Spec.Ports = nil
 	}
 }
@@ -135,7 +141,10 @@ func (s *service) ports() {
 // hiddenDomains warns if SERVICE.APP is likely to shadow an internet domain.
 func (p *project) hiddenDomains() {
 	if workload.LooksLikeDomain(p.app.Name) && len(p.app.Services) > 1 {
-		p.warnAt(fmt.Sprintf("in other containers, a name such as %s.%s resolves to the service instead of the internet domain", p.app.Services[0].Name, p.app.Name),
+		message := fmt.Sprintf(
+			"in other containers, a name such as %s.%s resolves to the service instead of the internet domain",
+			p.app.Services[0].Name, p.app.Name)
+		p.warnAt(message,
 			"rename the app if they need that domain", "name")
 	}
 }

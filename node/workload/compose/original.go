@@ -29,8 +29,8 @@ func ConfigID(name string, content []byte) string {
 	return fmt.Sprintf("%s %x", name, sha256.Sum256(content))
 }
 
-// Align returns the text, changed as little as possible so that it alone loads as app. Values that came from variables or
-// other files, or have changed since, are replaced as Export writes them. Align returns "" if it finds no such text.
+// Align returns the text, changed as little as possible so that it alone loads as app. Values that came from variables
+// or other files, or have changed since, are replaced as Export writes them. Align returns "" if it finds no such text.
 func (from Original) Align(ctx context.Context, o Options, app workload.App) string {
 	text := from.Text
 	s, err := parse("-", "", []byte(text))

@@ -147,7 +147,8 @@ var blankMarks = lean.Regexp(`\n+ *` + blankMark + `\n`)
 // keepLayout prepares the mappings of a parsed file, so that encodeIndented writes them as they are in lines.
 func keepLayout(n *yaml.Node, lines []string) {
 	for i := range keysOf(n) {
-		key, value := n.Content[2*i], n.Content[2*i+1]
+		key := n.Content[2*i]
+		value := n.Content[2*i+1]
 		if key.Tag == "!!merge" {
 			key.Tag = ""
 		}

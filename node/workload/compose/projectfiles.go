@@ -52,7 +52,9 @@ func (s *service) projectFiles() {
 
 // sortArchives orders the secrets as an exported file does.
 func sortArchives(spec *workload.ContainerSpec) {
-	lean.SortStableFunc(spec.Secrets, func(a, b workload.SecretUse) int { return strings.Compare(projectKey(a), projectKey(b)) })
+	lean.SortStableFunc(spec.Secrets, func(a, b workload.SecretUse) int {
+		return strings.Compare(projectKey(a), projectKey(b))
+	})
 }
 
 // leave converts the mount of a project path that remains a host path. If the project has files there that cannot be
@@ -62,8 +64,10 @@ func (s *service) leave(m workload.Mount, rel string) workload.Mount {
 	for _, left := range slices.Sorted(maps.Keys(s.space.left)) {
 		if (inside(rel, left) || inside(left, rel)) && s.folder.exists(m.Source) {
 			m.CreatePath = false
-			s.warnAlways(fmt.Sprintf("cannot upload %s: %v; %s is therefore a host path, and the service does not start until its node has it",
-				written(left), explainUpload(s.space.left[left]), written(rel)), "copy it to the node, or "+insteadOfUpload, "volumes", "~"+m.Target)
+			message := fmt.Sprintf("cannot upload %s: %v; "+
+				"%s is therefore a host path, and the service does not start until its node has it",
+				written(left), explainUpload(s.space.left[left]), written(rel))
+			s.warnAlways(message, "copy it to the node, or "+insteadOfUpload, "volumes", "~"+m.Target)
 			break
 		}
 	}
@@ -77,7 +81,8 @@ func (s *service) bring(m workload.Mount, rel string) {
 	case s.space.isWritten(rel), err != nil && s.space.root(rel) != "":
 		m = s.mountOwn(m, rel)
 		if own := workload.OwnPath(s.app.Name, ownName(s.space.root(rel))); s.space.isLeftOver(own) {
-			s.warnAlways(written(rel)+" already exists in the cluster, so the service gets those files and the project's edits",
+			s.warnAlways(written(rel)+" already exists in the cluster, "+
+				"so the service gets those files and the project's edits",
 				"`piccolo volume rm` deletes the files of a removed app", at...)
 		} else if !m.ReadOnly {
 			s.warnAt(written(rel)+" is kept in the cluster"+s.effect(m), "deploys deliver your edits", at...)
@@ -87,9 +92,11 @@ func (s *service) bring(m workload.Mount, rel string) {
 	case err != nil && (!m.CreatePath || s.space.wasUploaded(s.out.Name, m.Target)):
 		s.fail(written(rel)+" not found in the project", "deploy from a directory that has it", at...)
 	case err != nil:
-		s.warnAt(written(rel)+" is not in the project, so the service gets the directory "+s.mountOwn(m, rel).Source+" of its node", "", at...)
+		s.warnAt(written(rel)+" is not in the project, "+
+			"so the service gets the directory "+s.mountOwn(m, rel).Source+" of its node", "", at...)
 	case !info.IsDir():
-		s.refuseUpload(rel, fmt.Errorf("it must be a regular file of at most %d KiB", workload.MaxFileBytes>>10), m.Target)
+		s.refuseUpload(rel, fmt.Errorf("it must be a regular file of at most %d KiB", workload.MaxFileBytes>>10),
+			m.Target)
 	default:
 		if err := s.uploadDirectory(m.Target, rel); err != nil {
 			s.refuseUpload(rel, err, m.Target)
@@ -99,10 +106,12 @@ func (s *service) bring(m workload.Mount, rel string) {
 	}
 }
 
-const insteadOfUpload = "put such files in the image, in a named volume with `piccolo volume import`, or at an absolute path on a node"
+const insteadOfUpload = "put such files in the image, in a named volume with `piccolo volume import`, " +
+	"or at an absolute path on a node"
 
 func (s *service) refuseUpload(rel string, err error, target string) {
-	s.fail(fmt.Sprintf("cannot upload %s: %v", written(rel), explainUpload(err)), insteadOfUpload, "volumes", "~"+target)
+	s.fail(fmt.Sprintf("cannot upload %s: %v", written(rel), explainUpload(err)),
+		insteadOfUpload, "volumes", "~"+target)
 }
 
 func explainUpload(err error) error {
@@ -112,7 +121,8 @@ func explainUpload(err error) error {
 	case errors.Is(err, errTooLargeForLayers):
 		return fmt.Errorf("it exceeds %d GiB or %d files", workload.MaxLayeredBytes>>30, workload.MaxLayeredFiles)
 	case errors.Is(err, errTooLarge):
-		return fmt.Errorf("it exceeds %d KiB compressed, %d MiB unpacked or %d files", workload.MaxFileBytes>>10, workload.MaxDirectoryBytes>>20, workload.MaxDirectoryFiles)
+		return fmt.Errorf("it exceeds %d KiB compressed, %d MiB unpacked or %d files",
+			workload.MaxFileBytes>>10, workload.MaxDirectoryBytes>>20, workload.MaxDirectoryFiles)
 	}
 	return err
 }
@@ -121,7 +131,9 @@ func explainUpload(err error) error {
 func (s *service) mountOwn(m workload.Mount, rel string) workload.Mount {
 	root := cmp.Or(s.space.root(rel), rel)
 	own := workload.OwnPath(s.app.Name, ownName(root))
-	m.Source, m.CreatePath, m.Delivery = path.Join(own, below(rel, root)), true, s.space.delivery(own)
+	m.Source = path.Join(own, below(rel, root))
+	m.CreatePath = true
+	m.Delivery = s.space.delivery(own)
 	s.out.Spec.Mounts = append(s.out.Spec.Mounts, m)
 	secret, done := s.space.fills[root]
 	if !done {
@@ -142,7 +154,9 @@ func (s *service) mountOwn(m workload.Mount, rel string) workload.Mount {
 // ownership gives the files of the project's owner to the user who writes to root. Other files, such as those that a
 // container has created, keep their owner.
 func (p *project) ownership(root string) func(*tar.Header) {
-	uid, gid, owner := firstUser, firstUser, p.owner()
+	uid := firstUser
+	gid := firstUser
+	owner := p.owner()
 	for _, name := range slices.Sorted(maps.Keys(p.compose.Services)) {
 		user, group, _ := strings.Cut(p.compose.Services[name].User, ":")
 		for _, v := range p.compose.Services[name].Volumes {
@@ -230,7 +244,8 @@ func (p *project) local(source string) string {
 // WithoutFirstContents returns the app and its files without the secrets that fill writable paths, and without their
 // deliveries. Both depend on earlier deploys.
 func (r Result) WithoutFirstContents() (app workload.App, files []File) {
-	app, fills := r.App.Clone(), map[string]bool{}
+	app = r.App.Clone()
+	fills := map[string]bool{}
 	for i, s := range app.Services {
 		setDelivery(&s.Spec, workload.AppsDir, "")
 		app.Services[i].Spec.Secrets = slices.DeleteFunc(slices.Clone(s.Spec.Secrets), func(u workload.SecretUse) bool {

@@ -15,8 +15,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// extractRawEnvFiles removes the env_file lists that have a raw file from the model, and returns them by service. compose-go
-// supports that format only through a global table.
+// extractRawEnvFiles removes the env_file lists that have a raw file from the model, and returns them by service.
+// compose-go supports that format only through a global table.
 func extractRawEnvFiles(model map[string]any) map[string][]types.EnvFile {
 	taken := map[string][]types.EnvFile{}
 	services, _ := model["services"].(map[string]any)
@@ -28,7 +28,11 @@ func extractRawEnvFiles(model map[string]any) map[string][]types.EnvFile {
 			long, _ := entry.(map[string]any)
 			path, _ := long["path"].(string)
 			format, _ := long["format"].(string)
-			files = append(files, types.EnvFile{Path: path, Format: format, Required: fmt.Sprint(long["required"]) != "false"})
+			files = append(files, types.EnvFile{
+				Path:     path,
+				Format:   format,
+				Required: fmt.Sprint(long["required"]) != "false",
+			})
 		}
 		if slices.ContainsFunc(files, func(f types.EnvFile) bool { return f.Format == "raw" }) {
 			taken[name] = files
@@ -38,9 +42,11 @@ func extractRawEnvFiles(model map[string]any) map[string][]types.EnvFile {
 	return taken
 }
 
-// readEnvFiles adds the variables of the files from extractRawEnvFiles to the service's environment, with compose-go's precedence.
+// readEnvFiles adds the variables of the files from extractRawEnvFiles to the service's environment, with compose-go's
+// precedence.
 func (s *service) readEnvFiles(files []types.EnvFile) {
-	own, vars := s.in.Environment.ToMapping(), s.in.Environment.ToMapping()
+	own := s.in.Environment.ToMapping()
+	vars := s.in.Environment.ToMapping()
 	known := s.env.Clone().Merge(own)
 	for _, f := range files {
 		text, err := os.ReadFile(f.Path)

@@ -18,7 +18,8 @@ import (
 
 // uploadDirectory mounts a read-only directory of the project.
 func (s *service) uploadDirectory(target, rel string) error {
-	files, name := archive{s.dir, rel, s.space.nested(rel), normalize}, s.archiveName(rel)
+	files := archive{dir: s.dir, rel: rel, hollow: s.space.nested(rel), adjust: normalize}
+	name := s.archiveName(rel)
 	size, err := files.layeredSize()
 	if err != nil {
 		return err
@@ -32,15 +33,23 @@ func (s *service) uploadDirectory(target, rel string) error {
 		}
 		// The name ignores times, so that another checkout of the same files replaces no container.
 		name = s.uploadName(rel, list)
-		if before, ok := s.space.uploaded(s.out.Name, target, workload.KindSecret); ok && (strings.HasPrefix(before.Name, name+"-") ||
-			!(workload.SecretUse{Name: name}).Private() && s.hasNormalized(before.Name, normalized)) {
+		hasSameFiles := func(secret string) bool {
+			if strings.HasPrefix(secret, name+"-") {
+				return true
+			}
+			private := workload.SecretUse{Name: name}.Private()
+			return !private && s.hasNormalized(secret, normalized)
+		}
+		if before, ok := s.space.uploaded(s.out.Name, target, workload.KindSecret); ok && hasSameFiles(before.Name) {
 			s.useArchive(target, before.Name)
 			return nil
 		}
 	}
 	content, err := files.secret()
 	if errors.Is(err, errTooLarge) && s.space.Layers {
-		name, content, err = name+workload.LayersMark, []byte("{}"), nil
+		name += workload.LayersMark
+		content = []byte("{}")
+		err = nil
 		if !slices.ContainsFunc(s.layered, func(l Layered) bool { return l.Secret == name }) {
 			image := workload.SecretUse{Name: name, Directory: true}.Layers(s.app.Name)
 			s.layered = append(s.layered, Layered{written(rel), name, image, size, files})
@@ -52,8 +61,8 @@ func (s *service) uploadDirectory(target, rel string) error {
 	return err
 }
 
-// hasNormalized reports whether a secret has these files without their modes and times, as the console and releases up to
-// format 3 upload them.
+// hasNormalized reports whether a secret has these files without their modes and times, as the console and releases up
+// to format 3 upload them.
 func (s *service) hasNormalized(secret string, files archive) bool {
 	name := s.archiveName(files.rel)
 	if s.space.Stored == nil || !strings.HasPrefix(secret, name+"-") {
@@ -63,7 +72,8 @@ func (s *service) hasNormalized(secret string, files archive) bool {
 	return err == nil && s.space.Stored(name, content) == secret
 }
 
-// reader sets the owners of read-only files. A private file belongs to the service's numeric user; the node resolves any other.
+// reader sets the owners of read-only files. A private file belongs to the service's numeric user; the node resolves
+// any other.
 func (s *service) reader() func(*tar.Header) {
 	user, group, _ := strings.Cut(s.in.User, ":")
 	uid, _ := strconv.Atoi(user) // 0 for a name
@@ -80,7 +90,8 @@ func (s *service) reader() func(*tar.Header) {
 
 // uploadName returns the name of the secret for a read-only path. Private files are not shared between services.
 func (s *service) uploadName(rel string, files tree.Tree) string {
-	sum, mark := sha256.New(), ""
+	sum := sha256.New()
+	mark := ""
 	fmt.Fprintln(sum, rel, files.Digest())
 	for _, name := range files.Paths() {
 		if e := files[name]; e.Mode&0o004 == 0 && (e.IsFile() || e.Sum == tree.Dir) {
@@ -99,10 +110,19 @@ func (s *service) uploadPrivate(m workload.Mount, rel string, info fs.FileInfo) 
 	}
 	h, _ := tar.FileInfoHeader(info, "") // cannot fail for a regular file
 	s.reader()(h)
-	e := tree.Entry{Sum: tree.Dir, Mode: uint32(h.Mode), UID: h.Uid, GID: h.Gid} // the cluster compares the content itself
+	// The cluster compares the content itself.
+	e := tree.Entry{Sum: tree.Dir, Mode: uint32(h.Mode), UID: h.Uid, GID: h.Gid}
 	name := s.addUpload(s.uploadName(rel, tree.Tree{".": e}), rel, content)
-	s.out.Spec.Secrets = append(s.out.Spec.Secrets, workload.SecretUse{Name: name, Target: m.Target, UID: e.UID, GID: e.GID, Mode: e.Mode})
-	s.warnAt(written(rel)+" is uploaded to the cluster", "deploy again after changing its files", "volumes", "~"+m.Target)
+	s.out.Spec.Secrets = append(s.out.Spec.Secrets, workload.SecretUse{
+		Name:   name,
+		Target: m.Target,
+		UID:    e.UID,
+		GID:    e.GID,
+		Mode:   e.Mode,
+	})
+	s.warnAt(written(rel)+" is uploaded to the cluster",
+		"deploy again after changing its files",
+		"volumes", "~"+m.Target)
 	return true
 }
 
@@ -110,7 +130,8 @@ func (s *service) uploadPrivate(m workload.Mount, rel string, info fs.FileInfo) 
 func (sp *space) uploaded(service, target string, kind workload.FileKind) (workload.SecretUse, bool) {
 	for _, s := range sp.Services {
 		uses := s.Spec.Files(kind)
-		if at := slices.IndexFunc(uses, func(u workload.SecretUse) bool { return u.Target == target }); at >= 0 && s.Name == service {
+		at := slices.IndexFunc(uses, func(u workload.SecretUse) bool { return u.Target == target })
+		if at >= 0 && s.Name == service {
 			uses[at].Version = ""
 			return uses[at], true
 		}

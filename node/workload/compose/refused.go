@@ -53,14 +53,18 @@ func (p *project) complaint(text string) (again bool) {
 	if len(path) > 1 && path[0] == "services" {
 		f.Service = path[1]
 	}
-	f.Message = strings.TrimLeft(strings.Replace(strings.TrimPrefix(f.Message, "error while interpolating "), f.Key, "", 1), " .:")
+	f.Message = strings.TrimPrefix(f.Message, "error while interpolating ")
+	f.Message = strings.Replace(f.Message, f.Key, "", 1)
+	f.Message = strings.TrimLeft(f.Message, " .:")
 	f.Message = strings.TrimPrefix(f.Message, "[]: ")
-	if unknown == nil && slices.ContainsFunc(p.errors, func(other Finding) bool { return strings.HasPrefix(other.Key, f.Key+".") }) {
+	belowKey := func(other Finding) bool { return strings.HasPrefix(other.Key, f.Key+".") }
+	if unknown == nil && slices.ContainsFunc(p.errors, belowKey) {
 		return p.sources.drop(path) // caused by dropping an invalid nested key
 	}
 	value := p.sources.value(path)
 	switch {
-	case strings.HasSuffix(f.Key, ".oom_score_adj") && f.Message == "must be a string": // compose-go's message for a number out of range
+	case strings.HasSuffix(f.Key, ".oom_score_adj") && f.Message == "must be a string":
+		// compose-go's message for a number out of range.
 		f.Message = "must be a number between -1000 and 1000"
 	case strings.HasSuffix(f.Key, ".pull_policy") && value != nil:
 		f.Message = fmt.Sprintf("%q is not supported", value.Value)
@@ -88,14 +92,16 @@ func (p *project) complaint(text string) (again bool) {
 	}
 	if unknown == nil {
 		file, line, _ := p.sources.at(path...)
-		f.File, f.Line = file, cmp.Or(f.Line, line)
+		f.File = file
+		f.Line = cmp.Or(f.Line, line)
 		p.errors = append(p.errors, f)
 		p.partial = true
 		return len(p.errors) < maxRefused && p.sources.drop(path)
 	}
 	for _, quoted := range strings.Split(unknown[1], ", ") {
 		full := append(slices.Clone(path), strings.Trim(quoted, "'"))
-		if r := serviceRules()[full[len(full)-1]]; len(full) == 3 && path[0] == "services" && r.no != "" { // newer than compose-go
+		if r := serviceRules()[full[len(full)-1]]; len(full) == 3 && path[0] == "services" && r.no != "" {
+			// The key is newer than compose-go.
 			p.fail(r.no, r.hint, full...)
 			again = p.sources.drop(full) || again
 			continue
@@ -171,10 +177,12 @@ func suggestExtension(path []string) string {
 
 // suggest returns a hint that suggests the name closest to key, or "" if none is close.
 func suggest(key string, names ...string) string {
-	best, near := "", 3
+	best := ""
+	near := 3
 	for _, name := range names {
 		if d := smetrics.WagnerFischer(key, name, 1, 1, 1); d < near || d == near && d < 3 && name < best {
-			best, near = name, d
+			best = name
+			near = d
 		}
 	}
 	if best == "" {
@@ -186,7 +194,8 @@ func suggest(key string, names ...string) string {
 // pathIn returns the key path that an error message refers to. Names may contain dots, so it picks the longest path
 // that exists in the files.
 func (p *project) pathIn(text string) []string {
-	words := regexp.MustCompile(`(?:^|\s)((?:services|volumes|networks|secrets|configs)\.[^\s:,]+)`).FindAllStringSubmatch(text, -1)
+	keyPattern := regexp.MustCompile(`(?:^|\s)((?:services|volumes|networks|secrets|configs)\.[^\s:,]+)`)
+	words := keyPattern.FindAllStringSubmatch(text, -1)
 	for _, w := range words {
 		parts := strings.Split(w[1], ".")
 		for n := len(parts); n > 1; n-- {

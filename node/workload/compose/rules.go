@@ -92,15 +92,18 @@ func fileRules() map[string]rule {
 }
 
 func serviceRules() map[string]rule {
-	m := used("annotations", "cap_add", "cap_drop", "command", "configs", "cpu_period", "cpu_quota", "cpus", "devices", "dns", "dns_opt", "dns_search",
-		"domainname", "entrypoint", "env_file", "environment", "expose", "extends", "extra_hosts", "group_add",
-		"hostname", "image", "init", "ipc", "label_file", "labels", "logging", "mac_address", "mem_limit", "mem_reservation",
-		"network_mode", "oom_score_adj", "pid", "pids_limit", "platform", "privileged", "profiles", "pull_policy", "read_only",
-		"restart", "scale", "secrets", "security_opt", "shm_size", "stdin_open", "stop_grace_period", "stop_signal", "sysctls",
-		"tmpfs", "tty", "ulimits", "user", "working_dir")
-	m["healthcheck"] = rule{keys: used("disable", "interval", "retries", "test", "timeout", "start_period", "start_interval")}
+	m := used("annotations", "cap_add", "cap_drop", "command", "configs", "cpu_period", "cpu_quota", "cpus", "devices",
+		"dns", "dns_opt", "dns_search", "domainname", "entrypoint", "env_file", "environment", "expose", "extends",
+		"extra_hosts", "group_add", "hostname", "image", "init", "ipc", "label_file", "labels", "logging",
+		"mac_address", "mem_limit", "mem_reservation", "network_mode", "oom_score_adj", "pid", "pids_limit", "platform",
+		"privileged", "profiles", "pull_policy", "read_only", "restart", "scale", "secrets", "security_opt", "shm_size",
+		"stdin_open", "stop_grace_period", "stop_signal", "sysctls", "tmpfs", "tty", "ulimits", "user", "working_dir")
+	m["healthcheck"] = rule{
+		keys: used("disable", "interval", "retries", "test", "timeout", "start_period", "start_interval"),
+	}
 	m["depends_on"] = each(used("condition", "required", "restart"))
-	m["networks"] = each(with(used("aliases", "ipv4_address", "ipv6_address", "mac_address", "priority"), map[string]rule{
+	networkKeys := used("aliases", "ipv4_address", "ipv6_address", "mac_address", "priority")
+	m["networks"] = each(with(networkKeys, map[string]rule{
 		"interface_name": {no: unsupported}, "link_local_ips": {no: unsupported}, "driver_opts": {no: unsupported},
 		"gw_priority": {no: unsupported, hint: "use priority: the first network provides the default gateway"},
 	}))
@@ -110,10 +113,21 @@ func serviceRules() map[string]rule {
 	})}
 	m["volumes"] = rule{keys: with(used("type", "source", "target", "read_only"), map[string]rule{
 		"consistency": {skip: "has no effect on Linux"},
-		"bind":        {keys: with(used("propagation", "create_host_path", "selinux"), map[string]rule{"recursive": {no: unsupported, hint: "bind mounts are always recursive"}})},
-		"volume":      {keys: with(used("nocopy", "subpath"), map[string]rule{"labels": {no: unsupported, hint: "use a named volume and set its labels under the top-level volumes key"}})},
-		"tmpfs":       {keys: used("size", "mode")},
-		"image":       {},
+		"bind": {
+			keys: with(used("propagation", "create_host_path", "selinux"), map[string]rule{
+				"recursive": {no: unsupported, hint: "bind mounts are always recursive"},
+			}),
+		},
+		"volume": {
+			keys: with(used("nocopy", "subpath"), map[string]rule{
+				"labels": {
+					no:   unsupported,
+					hint: "use a named volume and set its labels under the top-level volumes key",
+				},
+			}),
+		},
+		"tmpfs": {keys: used("size", "mode")},
+		"image": {},
 	})}
 	m["gpus"] = rule{keys: gpuRules()}
 	m["build"] = rule{keys: buildRules()}
@@ -138,8 +152,11 @@ func deployRules() map[string]rule {
 		"resources": {keys: map[string]rule{
 			"limits": {keys: used("cpus", "memory", "pids")},
 			"reservations": {keys: with(used("cpus", "memory"), map[string]rule{
-				"devices":           {keys: gpuRules()},
-				"generic_resources": {no: unsupported, hint: "label the nodes that have the resource and use a node.labels.… constraint"},
+				"devices": {keys: gpuRules()},
+				"generic_resources": {
+					no:   unsupported,
+					hint: "label the nodes that have the resource and use a node.labels.… constraint",
+				},
 			})},
 		}},
 	})
@@ -158,31 +175,42 @@ func skippedRules() map[string]rule {
 // refusedRules returns the rules for unsupported service keys that would affect how a container runs.
 func refusedRules() map[string]rule {
 	return map[string]rule{
-		"blkio_config":        {skip: ignored},
-		"cgroup":              {no: unsupported, same: "private", hint: "remove it: each container has its own cgroup namespace"},
-		"cgroup_parent":       {skip: ignored},
-		"cpu_count":           {no: unsupported, hint: "use cpus"},
-		"cpu_percent":         {no: unsupported, hint: "use cpus"},
-		"cpu_rt_period":       {no: unsupported},
-		"cpu_rt_runtime":      {no: unsupported},
-		"cpu_shares":          {skip: ignored, hint: "use deploy.resources.reservations.cpus to reserve CPU for the service"},
-		"cpuset":              {skip: ignored, hint: "use cpus to limit CPU usage"},
-		"credential_spec":     {no: "is supported only on Windows"},
-		"device_cgroup_rules": {skip: ignored, hint: "list the devices under devices, or set privileged: true to also allow devices that are plugged in later"},
-		"external_links":      {no: unsupported, hint: "attach both containers to an external network"},
-		"isolation":           {no: "is supported only on Windows"},
-		"mem_swappiness":      {skip: ignored},
-		"memswap_limit":       {skip: ignored, hint: "mem_limit still applies"},
-		"models":              {no: unsupported, hint: "run the model as a service"},
-		"oom_kill_disable":    {skip: ignored, hint: "use oom_score_adj to make the container the last to be killed"},
-		"provider":            {no: unsupported, hint: "run it as a service"},
-		"pull_refresh_after":  {no: unsupported, hint: "use pull_policy: always"},
-		"runtime":             {no: unsupported, same: "runc", hint: "set it in the node's containers.conf"},
-		"storage_opt":         {no: unsupported},
-		"use_api_socket":      {no: unsupported, hint: "mount /run/podman/podman.sock"},
-		"userns_mode":         {no: unsupported, same: "host", hint: "set user instead"},
-		"uts":                 {no: unsupported, hint: "use hostname"},
-		"volumes_from":        {no: unsupported, hint: "mount the same named volumes in both services"},
+		"blkio_config": {skip: ignored},
+		"cgroup": {
+			no:   unsupported,
+			same: "private",
+			hint: "remove it: each container has its own cgroup namespace",
+		},
+		"cgroup_parent":  {skip: ignored},
+		"cpu_count":      {no: unsupported, hint: "use cpus"},
+		"cpu_percent":    {no: unsupported, hint: "use cpus"},
+		"cpu_rt_period":  {no: unsupported},
+		"cpu_rt_runtime": {no: unsupported},
+		"cpu_shares": {
+			skip: ignored,
+			hint: "use deploy.resources.reservations.cpus to reserve CPU for the service",
+		},
+		"cpuset":          {skip: ignored, hint: "use cpus to limit CPU usage"},
+		"credential_spec": {no: "is supported only on Windows"},
+		"device_cgroup_rules": {
+			skip: ignored,
+			hint: "list the devices under devices, " +
+				"or set privileged: true to also allow devices that are plugged in later",
+		},
+		"external_links":     {no: unsupported, hint: "attach both containers to an external network"},
+		"isolation":          {no: "is supported only on Windows"},
+		"mem_swappiness":     {skip: ignored},
+		"memswap_limit":      {skip: ignored, hint: "mem_limit still applies"},
+		"models":             {no: unsupported, hint: "run the model as a service"},
+		"oom_kill_disable":   {skip: ignored, hint: "use oom_score_adj to make the container the last to be killed"},
+		"provider":           {no: unsupported, hint: "run it as a service"},
+		"pull_refresh_after": {no: unsupported, hint: "use pull_policy: always"},
+		"runtime":            {no: unsupported, same: "runc", hint: "set it in the node's containers.conf"},
+		"storage_opt":        {no: unsupported},
+		"use_api_socket":     {no: unsupported, hint: "mount /run/podman/podman.sock"},
+		"userns_mode":        {no: unsupported, same: "host", hint: "set user instead"},
+		"uts":                {no: unsupported, hint: "use hostname"},
+		"volumes_from":       {no: unsupported, hint: "mount the same named volumes in both services"},
 	}
 }
 
@@ -304,13 +332,15 @@ func (p *project) warnAt(message, hint string, path ...string) {
 // Names that the kernel and Podman accept. Without these lists, an invalid name would fail only when the node creates
 // the container.
 var (
-	capabilities = strings.Fields(`ALL AUDIT_CONTROL AUDIT_READ AUDIT_WRITE BLOCK_SUSPEND BPF CHECKPOINT_RESTORE CHOWN DAC_OVERRIDE DAC_READ_SEARCH
-		FOWNER FSETID IPC_LOCK IPC_OWNER KILL LEASE LINUX_IMMUTABLE MAC_ADMIN MAC_OVERRIDE MKNOD NET_ADMIN NET_BIND_SERVICE NET_BROADCAST NET_RAW
-		PERFMON SETFCAP SETGID SETPCAP SETUID SYSLOG SYS_ADMIN SYS_BOOT SYS_CHROOT SYS_MODULE SYS_NICE SYS_PACCT SYS_PTRACE SYS_RAWIO
+	capabilities = strings.Fields(`ALL AUDIT_CONTROL AUDIT_READ AUDIT_WRITE BLOCK_SUSPEND BPF CHECKPOINT_RESTORE CHOWN
+		DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID IPC_LOCK IPC_OWNER KILL LEASE LINUX_IMMUTABLE MAC_ADMIN MAC_OVERRIDE
+		MKNOD NET_ADMIN NET_BIND_SERVICE NET_BROADCAST NET_RAW PERFMON SETFCAP SETGID SETPCAP SETUID SYSLOG SYS_ADMIN
+		SYS_BOOT SYS_CHROOT SYS_MODULE SYS_NICE SYS_PACCT SYS_PTRACE SYS_RAWIO
 		SYS_RESOURCE SYS_TIME SYS_TTY_CONFIG WAKE_ALARM`)
-	limits  = strings.Fields("as core cpu data fsize locks memlock msgqueue nice nofile nproc rss rtprio rttime sigpending stack")
-	signals = strings.Fields(`ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR QUIT SEGV STKFLT STOP SYS TERM TRAP TSTP
-		TTIN TTOU URG USR1 USR2 VTALRM WINCH XCPU XFSZ`)
+	limits = strings.Fields(`as core cpu data fsize locks memlock msgqueue nice nofile nproc rss rtprio rttime
+		sigpending stack`)
+	signals = strings.Fields(`ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR QUIT SEGV
+		STKFLT STOP SYS TERM TRAP TSTP TTIN TTOU URG USR1 USR2 VTALRM WINCH XCPU XFSZ`)
 	security = strings.Fields("apparmor label mask no-new-privileges proc-opts seccomp unmask")
 
 	// otherSignal matches numeric and real-time signals. App.Validate rejects malformed names.
@@ -333,7 +363,8 @@ func (s *service) known() {
 		}
 	}
 	signal := strings.ToUpper(s.in.StopSignal)
-	if word.MatchString(signal) && !otherSignal.MatchString(signal) && !slices.Contains(signals, strings.TrimPrefix(signal, "SIG")) {
+	listed := slices.Contains(signals, strings.TrimPrefix(signal, "SIG"))
+	if word.MatchString(signal) && !otherSignal.MatchString(signal) && !listed {
 		s.fail(fmt.Sprintf("unknown signal %q", s.in.StopSignal), "", "stop_signal")
 	}
 	for _, line := range s.in.SecurityOpt {

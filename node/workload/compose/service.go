@@ -49,15 +49,39 @@ func (s *service) warnAlways(message, hint string, path ...string) {
 }
 
 func (s *service) convert() {
-	in, spec := s.in, &s.out.Spec
+	in := s.in
+	spec := &s.out.Spec
 	*spec = workload.ContainerSpec{
-		Image: in.Image, Platform: in.Platform, Command: in.Command, Entrypoint: in.Entrypoint, Env: map[string]string{},
-		Labels: in.Labels, Annotations: in.Annotations, Hostname: in.Hostname, Domainname: in.DomainName,
-		User: in.User, GroupAdd: in.GroupAdd, WorkingDir: in.WorkingDir, TTY: in.Tty, StdinOpen: in.StdinOpen,
-		Init: in.Init != nil && *in.Init, Expose: in.Expose, DNS: in.DNS, DNSSearch: in.DNSSearch, DNSOptions: in.DNSOpts,
-		Privileged: in.Privileged, CapAdd: in.CapAdd, CapDrop: in.CapDrop, SecurityOpt: in.SecurityOpt,
-		ReadOnly: in.ReadOnly, Sysctls: in.Sysctls, Ulimits: map[string]workload.Ulimit{}, ShmSize: int64(in.ShmSize), OOMScoreAdj: int(in.OomScoreAdj),
-		StopSignal: in.StopSignal, StopGrace: topology.Duration(defaultGrace),
+		Image:       in.Image,
+		Platform:    in.Platform,
+		Command:     in.Command,
+		Entrypoint:  in.Entrypoint,
+		Env:         map[string]string{},
+		Labels:      in.Labels,
+		Annotations: in.Annotations,
+		Hostname:    in.Hostname,
+		Domainname:  in.DomainName,
+		User:        in.User,
+		GroupAdd:    in.GroupAdd,
+		WorkingDir:  in.WorkingDir,
+		TTY:         in.Tty,
+		StdinOpen:   in.StdinOpen,
+		Init:        in.Init != nil && *in.Init,
+		Expose:      in.Expose,
+		DNS:         in.DNS,
+		DNSSearch:   in.DNSSearch,
+		DNSOptions:  in.DNSOpts,
+		Privileged:  in.Privileged,
+		CapAdd:      in.CapAdd,
+		CapDrop:     in.CapDrop,
+		SecurityOpt: in.SecurityOpt,
+		ReadOnly:    in.ReadOnly,
+		Sysctls:     in.Sysctls,
+		Ulimits:     map[string]workload.Ulimit{},
+		ShmSize:     int64(in.ShmSize),
+		OOMScoreAdj: int(in.OomScoreAdj),
+		StopSignal:  in.StopSignal,
+		StopGrace:   topology.Duration(defaultGrace),
 	}
 	if in.Deploy != nil && len(in.Deploy.Labels) > 0 { // proxies such as Traefik read these labels from the containers
 		spec.Labels = maps.Clone(in.Deploy.Labels)
@@ -88,7 +112,9 @@ func (s *service) convert() {
 
 // misspelled reports whether the service has an unknown key, which may be a misspelling of image.
 func (s *service) misspelled() bool {
-	return slices.ContainsFunc(s.errors, func(f Finding) bool { return f.Service == s.written && f.Message == noSuchKey })
+	return slices.ContainsFunc(s.errors, func(f Finding) bool {
+		return f.Service == s.written && f.Message == noSuchKey
+	})
 }
 
 // process converts command and entrypoint, for which an empty list differs from an absent key.
@@ -98,11 +124,13 @@ func (s *service) process() {
 	case noEntrypoint && len(s.in.Command) == 0:
 		s.fail("the image's entrypoint cannot be cleared", "specify the executable to run", "entrypoint")
 	case s.in.Command != nil && len(s.in.Command) == 0 && len(s.in.Entrypoint) == 0:
-		s.warnAt("is empty, so the image's command is used", "set entrypoint to run without the image's command", "command")
+		s.warnAt("is empty, so the image's command is used",
+			"set entrypoint to run without the image's command", "command")
 	}
 	for key, args := range map[string][]string{"command": s.in.Command, "entrypoint": s.in.Entrypoint} {
 		if slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, nonBreaking) }) {
-			s.warnAlways("contains a non-breaking space, which does not separate arguments", "replace it with a regular space", key)
+			s.warnAlways("contains a non-breaking space, which does not separate arguments",
+				"replace it with a regular space", key)
 		}
 	}
 	if len(s.in.Command) == 0 {
@@ -112,7 +140,8 @@ func (s *service) process() {
 		s.out.Spec.Entrypoint = nil
 	}
 	if noEntrypoint { // setting only the entrypoint overrides the image's entrypoint and command
-		s.out.Spec.Entrypoint, s.out.Spec.Command = s.out.Spec.Command, nil
+		s.out.Spec.Entrypoint = s.out.Spec.Command
+		s.out.Spec.Command = nil
 	}
 }
 
@@ -122,7 +151,9 @@ func (s *service) templates() {
 		known, unknown := workload.Placeholders(text)
 		s.out.Spec.Templates = s.out.Spec.Templates || len(known) > 0
 		if len(unknown) > 0 {
-			s.warnAt(unknown[0]+" is not expanded", "the supported placeholders are .Node.ID, .Node.Hostname, .Service.Name, .Task.ID, .Task.Name and .Task.Slot", path...)
+			s.warnAt(unknown[0]+" is not expanded",
+				"the supported placeholders are .Node.ID, .Node.Hostname, .Service.Name, .Task.ID, "+
+					".Task.Name and .Task.Slot", path...)
 		}
 	}
 	check(s.out.Spec.Hostname, "hostname")
@@ -131,7 +162,8 @@ func (s *service) templates() {
 	}
 	for _, v := range s.in.Volumes {
 		if known, unknown := workload.Placeholders(v.Source + v.Target); len(known)+len(unknown) > 0 {
-			s.warnAt("templates in mounts are not expanded", "only environment and hostname support templates", "volumes")
+			s.warnAt("templates in mounts are not expanded",
+				"only environment and hostname support templates", "volumes")
 		}
 	}
 }
@@ -150,7 +182,9 @@ func (s *service) environment() {
 			continue
 		}
 		if !utf8.ValidString(*value) {
-			s.fail(fmt.Sprintf("%s contains invalid UTF-8", name), "save the file that sets it as UTF-8 text", "environment", name)
+			s.fail(fmt.Sprintf("%s contains invalid UTF-8", name),
+				"save the file that sets it as UTF-8 text",
+				"environment", name)
 			continue
 		}
 		s.out.Spec.Env[name] = *value
@@ -189,7 +223,10 @@ func (s *service) ulimits() {
 
 // logging converts the log drivers and options that Podman supports.
 func (s *service) logging() {
-	const unboundedLog, boundLog = "the log file is limited to 10 MB so that it cannot fill the disk", "set max-size under options to change the limit, such as 100m"
+	const (
+		unboundedLog = "the log file is limited to 10 MB so that it cannot fill the disk"
+		boundLog     = "set max-size under options to change the limit, such as 100m"
+	)
 	if s.in.Logging == nil {
 		return
 	}
@@ -200,7 +237,9 @@ func (s *service) logging() {
 		out.Driver = ""
 		s.warnAt("local is a Docker-only driver: using Podman's default driver", "", "logging", "driver")
 	default:
-		s.warnAt(fmt.Sprintf("Podman does not support the %s driver: using its default driver", out.Driver), "use driver: journald to let a collector read the logs from the journal", "logging", "driver")
+		s.warnAt(fmt.Sprintf("Podman does not support the %s driver: using its default driver", out.Driver),
+			"use driver: journald to let a collector read the logs from the journal",
+			"logging", "driver")
 		return // the options are specific to that driver
 	}
 	options := map[string]string{}
@@ -255,8 +294,10 @@ func (s *service) health() {
 			s.fail("must be CMD or CMD-SHELL followed by a command, or NONE", "", "healthcheck", "test")
 			return
 		}
-		out.Interval, out.Timeout = topology.Duration(30*time.Second), topology.Duration(30*time.Second)
-		out.StartInterval, out.Retries = topology.Duration(5*time.Second), 3
+		out.Interval = topology.Duration(30 * time.Second)
+		out.Timeout = topology.Duration(30 * time.Second)
+		out.StartInterval = topology.Duration(5 * time.Second)
+		out.Retries = 3
 	}
 	out.Interval = cmp.Or(length(in.Interval), out.Interval)
 	out.Timeout = cmp.Or(length(in.Timeout), out.Timeout)
@@ -284,17 +325,24 @@ func (s *service) dependencies() {
 			switch {
 			case disabled && !d.Required:
 			case disabled:
-				s.fail(fmt.Sprintf("%s is not enabled", written), "use --profile "+strings.Join(off.Profiles, " or "), "depends_on", written)
+				s.fail(fmt.Sprintf("%s is not enabled", written),
+					"use --profile "+strings.Join(off.Profiles, " or "),
+					"depends_on", written)
 			default:
 				s.fail(fmt.Sprintf("undefined service %s", written), "", "depends_on", written)
 			}
 			continue
 		}
 		if _, _, own := s.sources.at("services", s.written, "depends_on", written, "restart"); d.Restart && own {
-			s.warnAt("is ignored: restarting a service does not restart its dependents", "", "depends_on", written, "restart")
+			s.warnAt("is ignored: restarting a service does not restart its dependents",
+				"", "depends_on", written, "restart")
 		}
 		condition := cmp.Or(workload.Condition(d.Condition), workload.ConditionStarted)
-		s.out.DependsOn = append(s.out.DependsOn, workload.Dependency{Service: name, Condition: condition, Optional: !d.Required})
+		s.out.DependsOn = append(s.out.DependsOn, workload.Dependency{
+			Service:   name,
+			Condition: condition,
+			Optional:  !d.Required,
+		})
 	}
 	lean.SortFunc(s.out.DependsOn, func(a, b workload.Dependency) int { return strings.Compare(a.Service, b.Service) })
 }
@@ -303,13 +351,15 @@ func (s *service) dependencies() {
 func (s *service) secrets() {
 	for _, use := range s.in.Secrets {
 		o, defined := s.compose.Secrets[use.Source]
-		if out, ok := s.file(workload.KindSecret, types.FileReferenceConfig(use), types.FileObjectConfig(o), defined, "/run/secrets/"); ok {
+		reference := types.FileReferenceConfig(use)
+		if out, ok := s.file(workload.KindSecret, reference, types.FileObjectConfig(o), defined, "/run/secrets/"); ok {
 			s.out.Spec.Secrets = append(s.out.Spec.Secrets, out)
 		}
 	}
 	for _, use := range s.in.Configs {
 		o, defined := s.compose.Configs[use.Source]
-		if out, ok := s.file(workload.KindConfig, types.FileReferenceConfig(use), types.FileObjectConfig(o), defined, "/"); ok {
+		reference := types.FileReferenceConfig(use)
+		if out, ok := s.file(workload.KindConfig, reference, types.FileObjectConfig(o), defined, "/"); ok {
 			s.out.Spec.Configs = append(s.out.Spec.Configs, out)
 		}
 	}
@@ -329,13 +379,22 @@ func (s *service) secretEnv(value any) bool {
 			s.out.Spec.Secrets = append(s.out.Spec.Secrets, workload.SecretUse{Name: name, Env: variable, Mode: 0o400})
 		}
 	}
-	return s.must(ok, "must map variables to the names of secrets, such as {POSTGRES_PASSWORD: db-password}", "secret_env")
+	return s.must(ok, "must map variables to the names of secrets, such as {POSTGRES_PASSWORD: db-password}",
+		"secret_env")
 }
 
-func (s *service) file(kind workload.FileKind, use types.FileReferenceConfig, o types.FileObjectConfig, defined bool, below string) (workload.SecretUse, bool) {
+func (s *service) file(
+	kind workload.FileKind,
+	use types.FileReferenceConfig,
+	o types.FileObjectConfig,
+	defined bool,
+	below string,
+) (workload.SecretUse, bool) {
 	section := string(kind) + "s"
 	if !defined {
-		s.fail(fmt.Sprintf("undefined %s %s", kind, use.Source), "define it under the top-level "+section+" key, with external: true if it already exists in the cluster", section, "~"+use.Source)
+		s.fail(fmt.Sprintf("undefined %s %s", kind, use.Source),
+			"define it under the top-level "+section+" key, with external: true if it already exists in the cluster",
+			section, "~"+use.Source)
 		return workload.SecretUse{}, false
 	}
 	name, ok := s.object(kind, use.Source, o)
@@ -358,7 +417,9 @@ func (s *service) file(kind workload.FileKind, use types.FileReferenceConfig, o 
 		}
 		n, err := strconv.Atoi(id.text)
 		if err != nil || n < 0 {
-			s.fail(fmt.Sprintf("%s %q is not a number", id.key, id.text), "use the numeric ID from the image", section, "~"+use.Source)
+			s.fail(fmt.Sprintf("%s %q is not a number", id.key, id.text),
+				"use the numeric ID from the image",
+				section, "~"+use.Source)
 			continue
 		}
 		*id.to = n
@@ -376,7 +437,9 @@ const defaultMonitor = 5 * time.Second
 func (s *service) deploy() {
 	d := cmp.Or(s.in.Deploy, &types.DeployConfig{})
 	if d.EndpointMode != "" && d.EndpointMode != "vip" {
-		s.warnAt(d.EndpointMode+" is ignored: the service name resolves to one address for all instances", "use tasks."+s.out.Name+" to look up the addresses of the instances", "deploy", "endpoint_mode")
+		s.warnAt(d.EndpointMode+" is ignored: the service name resolves to one address for all instances",
+			"use tasks."+s.out.Name+" to look up the addresses of the instances",
+			"deploy", "endpoint_mode")
 	}
 	s.mode(d)
 	s.placement(d.Placement)
@@ -392,7 +455,8 @@ func (s *service) mode(d *types.DeployConfig) {
 	case "", "replicated":
 		s.out.Replicas = s.in.GetScale()
 		if s.in.Scale != nil && d.Replicas != nil && *s.in.Scale != *d.Replicas {
-			s.fail(fmt.Sprintf("scale is %d but deploy.replicas is %d", *s.in.Scale, *d.Replicas), "remove one", "scale")
+			s.fail(fmt.Sprintf("scale is %d but deploy.replicas is %d", *s.in.Scale, *d.Replicas),
+				"remove one", "scale")
 		}
 		if s.out.Replicas > 1 && s.in.ContainerName != "" {
 			s.warnAt(fmt.Sprintf("the alias refers to all %d instances", s.out.Replicas), "", "container_name")
@@ -400,10 +464,14 @@ func (s *service) mode(d *types.DeployConfig) {
 	case "global":
 		s.out.Mode = workload.ModeGlobal
 		if s.in.Scale != nil || d.Replicas != nil {
-			s.fail("a global service runs one instance per node and cannot set replicas", "remove replicas or mode", "deploy", "mode")
+			s.fail("a global service runs one instance per node and cannot set replicas",
+				"remove replicas or mode",
+				"deploy", "mode")
 		}
 	case "replicated-job", "global-job":
-		s.fail(fmt.Sprintf("%q is not supported", d.Mode), "use restart: on-failure, which does not restart a service that exits successfully", "deploy", "mode")
+		s.fail(fmt.Sprintf("%q is not supported", d.Mode),
+			"use restart: on-failure, which does not restart a service that exits successfully",
+			"deploy", "mode")
 	default:
 		s.fail(fmt.Sprintf("%q is not supported", d.Mode), "use replicated or global", "deploy", "mode")
 	}
@@ -425,10 +493,13 @@ func (s *service) placement(in types.Placement) {
 		}
 		label, ok := strings.CutPrefix(pref.Spread, "node.labels.")
 		if pref.Spread == workload.SiteConstraint {
-			label, ok = topology.SiteLabel, true
+			label = topology.SiteLabel
+			ok = true
 		}
 		if !ok || label == "" {
-			s.fail(fmt.Sprintf("spread %q is not supported", pref.Spread), "use node.labels.LABEL; instances are always spread across nodes", "deploy", "placement", "preferences")
+			s.fail(fmt.Sprintf("spread %q is not supported", pref.Spread),
+				"use node.labels.LABEL; instances are always spread across nodes",
+				"deploy", "placement", "preferences")
 			continue
 		}
 		s.out.Placement.Spread = append(s.out.Placement.Spread, label)
@@ -441,7 +512,10 @@ func constraint(text string) (workload.Constraint, error) {
 	key, value, ok := strings.Cut(text, "==")
 	not := false
 	if k, v, other := strings.Cut(text, "!="); other && (!ok || len(k) < len(key)) {
-		key, value, ok, not = k, v, true, true
+		key = k
+		value = v
+		ok = true
+		not = true
 	}
 	c := workload.Constraint{Key: strings.TrimSpace(key), Value: strings.TrimSpace(value), Not: not}
 	if !ok {
@@ -451,21 +525,33 @@ func constraint(text string) (workload.Constraint, error) {
 	case "node.role":
 		role := map[string]string{"manager": "master", "worker": "sub", "master": "master", "sub": "sub"}[c.Value]
 		if role == "" {
-			return c, fmt.Errorf("invalid constraint %q: the role must be master (manager in Swarm) or sub (worker)", text)
+			return c, fmt.Errorf("invalid constraint %q: the role must be master (manager in Swarm) or sub (worker)",
+				text)
 		}
 		c.Value = role
 	case "node.platform.arch":
-		if arch, ok := map[string]string{"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "armhf": "arm", "armv6l": "arm", "i386": "386"}[c.Value]; ok {
+		goArch := map[string]string{
+			"x86_64":  "amd64",
+			"aarch64": "arm64",
+			"armv7l":  "arm",
+			"armhf":   "arm",
+			"armv6l":  "arm",
+			"i386":    "386",
+		}
+		if arch, ok := goArch[c.Value]; ok {
 			c.Value = arch
 		}
 	case "node.id", "node.hostname", "node.platform.os", workload.SiteConstraint:
 	default:
 		label, ok := strings.CutPrefix(c.Key, "node.labels.")
 		if engine, old := strings.CutPrefix(c.Key, "engine.labels."); old {
-			return c, fmt.Errorf("invalid constraint %q: engine labels are not supported: use node.labels.%s", text, engine)
+			return c, fmt.Errorf("invalid constraint %q: engine labels are not supported: use node.labels.%s",
+				text, engine)
 		}
 		if !ok || label == "" {
-			return c, fmt.Errorf("invalid constraint %q: the key must be node.id, node.hostname, node.role, node.platform.os, node.platform.arch, node.site or node.labels.LABEL", text)
+			return c, fmt.Errorf("invalid constraint %q: "+
+				"the key must be node.id, node.hostname, node.role, node.platform.os, node.platform.arch, "+
+				"node.site or node.labels.LABEL", text)
 		}
 	}
 	return c, nil
@@ -473,12 +559,20 @@ func constraint(text string) (workload.Constraint, error) {
 
 // resources converts deploy.resources and the equivalent older Compose keys.
 func (s *service) resources(r types.Resources) {
-	limits, reservations := &s.out.Spec.Limits, &s.out.Spec.Reservations
+	limits := &s.out.Spec.Limits
+	reservations := &s.out.Spec.Reservations
 	if r.Limits != nil {
-		*limits = workload.Amount{CPU: exact(r.Limits.NanoCPUs.Value()), Memory: int64(r.Limits.MemoryBytes), PIDs: r.Limits.Pids}
+		*limits = workload.Amount{
+			CPU:    exact(r.Limits.NanoCPUs.Value()),
+			Memory: int64(r.Limits.MemoryBytes),
+			PIDs:   r.Limits.Pids,
+		}
 	}
 	if r.Reservations != nil {
-		*reservations = workload.Amount{CPU: exact(r.Reservations.NanoCPUs.Value()), Memory: int64(r.Reservations.MemoryBytes)}
+		*reservations = workload.Amount{
+			CPU:    exact(r.Reservations.NanoCPUs.Value()),
+			Memory: int64(r.Reservations.MemoryBytes),
+		}
 	}
 	if s.in.CPUS == 0 && s.in.CPUQuota > 0 { // cpu_quota is the older equivalent of cpus
 		s.in.CPUS = float32(s.in.CPUQuota) / float32(cmp.Or(s.in.CPUPeriod, defaultPeriod))
@@ -524,12 +618,14 @@ func (s *service) restart(policy *types.RestartPolicy) {
 	case "no", "always", "on-failure", "unless-stopped":
 		out.Policy = workload.RestartPolicy(name)
 	default:
-		s.fail(fmt.Sprintf("invalid restart policy %q", s.in.Restart), `use "no", always, on-failure[:ATTEMPTS] or unless-stopped`, "restart")
+		s.fail(fmt.Sprintf("invalid restart policy %q", s.in.Restart),
+			`use "no", always, on-failure[:ATTEMPTS] or unless-stopped`, "restart")
 	}
 	if counted {
 		n, err := strconv.Atoi(attempts)
 		if err != nil || n < 0 || name != "on-failure" {
-			s.fail(fmt.Sprintf("invalid restart policy %q", s.in.Restart), "use on-failure:ATTEMPTS to limit the attempts", "restart")
+			s.fail(fmt.Sprintf("invalid restart policy %q", s.in.Restart),
+				"use on-failure:ATTEMPTS to limit the attempts", "restart")
 		}
 		out.MaxAttempts = min(n, 1<<30)
 	}
@@ -538,20 +634,27 @@ func (s *service) restart(policy *types.RestartPolicy) {
 	}
 	switch policy.Condition {
 	case "", "any", "always": // Docker Compose also accepts the values of the restart key
-		out.Policy, out.MaxAttempts = workload.RestartAlways, 0
+		out.Policy = workload.RestartAlways
+		out.MaxAttempts = 0
 	case "unless-stopped":
-		out.Policy, out.MaxAttempts = workload.RestartUnlessStopped, 0
+		out.Policy = workload.RestartUnlessStopped
+		out.MaxAttempts = 0
 	case "none", "no":
-		out.Policy, out.MaxAttempts = workload.RestartNo, 0
+		out.Policy = workload.RestartNo
+		out.MaxAttempts = 0
 	case "on-failure":
-		out.Policy, out.MaxAttempts = workload.RestartOnFailure, 0
+		out.Policy = workload.RestartOnFailure
+		out.MaxAttempts = 0
 	default:
-		s.fail(fmt.Sprintf("invalid condition %q", policy.Condition), "use any, on-failure or none", "deploy", "restart_policy", "condition")
+		s.fail(fmt.Sprintf("invalid condition %q", policy.Condition),
+			"use any, on-failure or none",
+			"deploy", "restart_policy", "condition")
 	}
 	if policy.MaxAttempts != nil {
 		out.MaxAttempts = int(min(*policy.MaxAttempts, 1<<30))
 	}
-	out.Delay, out.Window = length(policy.Delay), length(policy.Window)
+	out.Delay = length(policy.Delay)
+	out.Window = length(policy.Window)
 }
 
 // update converts update_config or rollback_config. It uses Swarm's defaults, except for the failure action.
@@ -568,10 +671,13 @@ func (s *service) update(in *types.UpdateConfig, action workload.FailureAction, 
 	out.MaxFailureRatio = exact(in.MaxFailureRatio)
 	switch a := workload.FailureAction(in.FailureAction); {
 	case a == "":
-	case a == workload.FailurePause, a == workload.FailureContinue, a == workload.FailureRollback && action == workload.FailureRollback:
+	case a == workload.FailurePause, a == workload.FailureContinue,
+		a == workload.FailureRollback && action == workload.FailureRollback:
 		out.FailureAction = a
 	default:
-		s.fail(fmt.Sprintf("%q is not supported", in.FailureAction), "use pause or continue, or rollback for an update", "deploy", key, "failure_action")
+		s.fail(fmt.Sprintf("%q is not supported", in.FailureAction),
+			"use pause or continue, or rollback for an update",
+			"deploy", key, "failure_action")
 	}
 	switch o := workload.Order(in.Order); o {
 	case "", workload.OrderStartFirst, workload.OrderStopFirst:

@@ -91,7 +91,8 @@ func spellNulls(n *yaml.Node) {
 // bounded rejects a document that expands beyond maxNodes. The expand function substitutes variables in ports.
 func bounded(name string, doc *yaml.Node, expand func(string) string) error {
 	if size(doc, map[*yaml.Node]int{}, expand) > maxNodes {
-		return fmt.Errorf("%s: aliases and port ranges expand to more than %d values, or an alias refers to itself", name, maxNodes)
+		return fmt.Errorf("%s: aliases and port ranges expand to more than %d values, or an alias refers to itself",
+			name, maxNodes)
 	}
 	return nil
 }
@@ -327,7 +328,9 @@ func (all sources) at(path ...string) (file string, line int, whole bool) {
 					return s.name, l, true
 				}
 				if n > best && depth == 0 {
-					file, line, best = s.name, l, n
+					file = s.name
+					line = l
+					best = n
 				}
 			}
 		}
@@ -475,7 +478,11 @@ func checkEncoding(name string, content []byte) error {
 		return nil
 	}
 	if bytes.IndexByte(content, 0) >= 0 {
-		return wrong(Finding{File: name, Message: "is a binary file, or UTF-16 or UTF-32 without a byte order mark", Hint: saveAsUTF8})
+		return wrong(Finding{
+			File:    name,
+			Message: "is a binary file, or UTF-16 or UTF-32 without a byte order mark",
+			Hint:    saveAsUTF8,
+		})
 	}
 	line := 0
 	for text := range bytes.Lines(content) {
@@ -493,7 +500,8 @@ func inUTF16(complaint string) string {
 }
 
 // markUTF16 matches compose-go's error for a UTF-16 byte order mark in an env file.
-var markUTF16 = lean.Regexp(`failed to read (.+): line 1: unexpected character .* in variable name "(?:\\xff\\xfe|\\xfe\\xff).*`)
+var markUTF16 = lean.Regexp(
+	`failed to read (.+): line 1: unexpected character .* in variable name "(?:\\xff\\xfe|\\xfe\\xff).*`)
 
 const saveAsUTF8 = "save it as UTF-8 text"
 
@@ -555,7 +563,8 @@ func syntaxError(name string, r *bytewise, err error) error {
 		f.Message = "missing comma or closing bracket"
 	case strings.Contains(at.Message, "did not find expected"):
 		f.Message = "unexpected indentation or text"
-		f.Hint = "align the keys of a mapping and the items of a list, and check for text after a closing quote above this line"
+		f.Hint = "align the keys of a mapping and the items of a list, " +
+			"and check for text after a closing quote above this line"
 	}
 	return wrong(f)
 }
@@ -563,11 +572,21 @@ func syntaxError(name string, r *bytewise, err error) error {
 // checkShape returns an error if a YAML document cannot be a Compose file, because it is not a mapping or has bad keys.
 func checkShape(name string, doc *yaml.Node) error {
 	if n := root(doc); n.Kind != yaml.MappingNode {
-		return wrong(Finding{File: name, Line: max(n.Line, 1), Message: "not a Compose file", Hint: "start the file with services: on a line of its own"})
+		return wrong(Finding{
+			File:    name,
+			Line:    max(n.Line, 1),
+			Message: "not a Compose file",
+			Hint:    "start the file with services: on a line of its own",
+		})
 	}
 	version, _ := child(root(doc), "apiVersion", 0)
 	if kind, _ := child(root(doc), "kind", 0); kind != nil && version != nil {
-		return wrong(Finding{File: name, Line: kind.Line, Message: "this is a Kubernetes manifest, not a Compose file", Hint: "run `piccolo convert FILE > compose.yaml` first"})
+		return wrong(Finding{
+			File:    name,
+			Line:    kind.Line,
+			Message: "this is a Kubernetes manifest, not a Compose file",
+			Hint:    "run `piccolo convert FILE > compose.yaml` first",
+		})
 	}
 	if wrong := badKeys(name, doc, nil); len(wrong) > 0 {
 		return &Error{Findings: wrong}
@@ -583,7 +602,12 @@ func badKeys(name string, n *yaml.Node, found []Finding) []Finding {
 		if n.Kind != yaml.MappingNode || i%2 == 1 || c.Kind != yaml.ScalarNode {
 			continue
 		}
-		f := Finding{File: name, Line: c.Line, Message: fmt.Sprintf("%s is already defined on line %d", c.Value, first[c.Value]), Hint: "remove one"}
+		f := Finding{
+			File:    name,
+			Line:    c.Line,
+			Message: fmt.Sprintf("%s is already defined on line %d", c.Value, first[c.Value]),
+			Hint:    "remove one",
+		}
 		if c.Value == "<<" {
 			f.Hint = "merge several anchors with one list: <<: [*a, *b]"
 		}

@@ -29,7 +29,8 @@ type Past struct {
 	// Partial means that the project may lack the read-only paths that were uploaded before, as a file in the console's
 	// editor does. Their services keep those uploads.
 	Partial bool
-	// Stored, if set, returns the name under which the cluster already has this content of one of the app's secrets, or "".
+	// Stored, if set, returns the name under which the cluster already has this content of one of the app's secrets, or
+	// "".
 	Stored func(secret string, content []byte) string `json:"-"`
 }
 
@@ -75,7 +76,11 @@ func below(rel, dir string) string { return path.Clean(strings.TrimPrefix(rel+"/
 // relative returns the path of a bind mount's source in the project, or "".
 func (p *project) relative(source string) string {
 	rel := display(source, p.dir)
-	return only(rel != source && p.dir != "/" && !onEveryBoard(source) && !workload.PathWithin(source, workload.AppsDir), rel)
+	inProject := rel != source &&
+		p.dir != "/" &&
+		!onEveryBoard(source) &&
+		!workload.PathWithin(source, workload.AppsDir)
+	return only(inProject, rel)
 }
 
 // planSpace sets p.space if the project's files must come along.
@@ -85,7 +90,8 @@ func (p *project) planSpace() {
 	for name, s := range p.compose.Services {
 		for _, v := range s.Volumes {
 			if rel := p.relative(clean(v.Source)); v.Type == types.VolumeTypeBind && rel != "" {
-				uses = append(uses, use{v, p.names[name], rel, s.GetScale() == 1 && (s.Deploy == nil || s.Deploy.Mode != string(workload.ModeGlobal))})
+				single := s.GetScale() == 1 && (s.Deploy == nil || s.Deploy.Mode != string(workload.ModeGlobal))
+				uses = append(uses, use{ServiceVolumeConfig: v, service: p.names[name], rel: rel, single: single})
 			} else {
 				absolute = append(absolute, clean(v.Source))
 			}
@@ -112,7 +118,8 @@ func (p *project) planSpace() {
 			sp.onHost = append(sp.onHost, u.rel)
 		}
 	}
-	lean.SortFunc(uses, func(a, b use) int { return len(path.Join("/", a.rel)) - len(path.Join("/", b.rel)) }) // parents first
+	// Parents first.
+	lean.SortFunc(uses, func(a, b use) int { return len(path.Join("/", a.rel)) - len(path.Join("/", b.rel)) })
 	kept := slices.Clip(sp.roots)
 	sp.addRoots(uses)
 	for _, u := range uses {
@@ -126,7 +133,9 @@ func (p *project) planSpace() {
 			}
 		}
 	}
-	sp.onHost, sp.roots, sp.writes = slices.AppendSeq(sp.onHost, maps.Keys(sp.left)), kept, nil
+	sp.onHost = slices.AppendSeq(sp.onHost, maps.Keys(sp.left))
+	sp.roots = kept
+	sp.writes = nil
 	sp.addRoots(uses)
 	p.space = sp
 }
@@ -138,7 +147,8 @@ func (sp *space) addRoots(uses []use) {
 		if u.ReadOnly || sp.staysOnHost(u.rel) {
 			continue
 		}
-		if sp.writes = append(sp.writes, u.rel); sp.root(u.rel) == "" {
+		sp.writes = append(sp.writes, u.rel)
+		if sp.root(u.rel) == "" {
 			sp.roots = append(sp.roots, u.rel)
 		}
 	}
@@ -184,7 +194,11 @@ func (sp *space) isLeftOver(own string) bool {
 func (sp *space) awaited(service, target, rel string) bool {
 	return slices.ContainsFunc(sp.Services, func(s workload.Service) bool {
 		return slices.ContainsFunc(s.Spec.Mounts, func(m workload.Mount) bool {
-			return m.Type == workload.MountBind && !m.CreatePath && (strings.HasSuffix(m.Source, "/"+rel) || s.Name == service && m.Target == target)
+			if m.Type != workload.MountBind || m.CreatePath {
+				return false
+			}
+			sameMount := s.Name == service && m.Target == target
+			return strings.HasSuffix(m.Source, "/"+rel) || sameMount
 		})
 	})
 }
@@ -193,7 +207,9 @@ func (sp *space) awaited(service, target, rel string) bool {
 // absolute are known to be something else.
 func (sp *space) wasOnHost(service, target, rel string, absolute []string) bool {
 	other := func(hostPath string) bool {
-		return workload.PathWithin(hostPath, workload.AppsDir) || onEveryBoard(hostPath) || slices.Contains(absolute, hostPath)
+		return workload.PathWithin(hostPath, workload.AppsDir) ||
+			onEveryBoard(hostPath) ||
+			slices.Contains(absolute, hostPath)
 	}
 	paths := slices.Clone(sp.Paths)
 	for _, s := range sp.Services {
@@ -207,11 +223,14 @@ func (sp *space) wasOnHost(service, target, rel string, absolute []string) bool 
 			paths = append(paths, m.Source)
 		}
 	}
-	return slices.ContainsFunc(paths, func(hostPath string) bool { return !other(hostPath) && strings.HasSuffix(hostPath, "/"+rel) })
+	return slices.ContainsFunc(paths, func(hostPath string) bool {
+		return !other(hostPath) && strings.HasSuffix(hostPath, "/"+rel)
+	})
 }
 
 func (sp *space) staysOnHost(rel string) bool {
-	return sp.root(rel) == "" && slices.ContainsFunc(sp.onHost, func(o string) bool { return inside(rel, o) || inside(o, rel) })
+	overlaps := func(o string) bool { return inside(rel, o) || inside(o, rel) }
+	return sp.root(rel) == "" && slices.ContainsFunc(sp.onHost, overlaps)
 }
 
 // root returns the innermost root that contains rel, or "".
@@ -226,17 +245,22 @@ func (sp *space) root(rel string) (found string) {
 
 // isWritten reports whether a service writes to rel, or to a part of it in the same root.
 func (sp *space) isWritten(rel string) bool {
-	return slices.ContainsFunc(sp.writes, func(w string) bool { return inside(rel, w) || inside(w, rel) && sp.root(w) == sp.root(rel) })
+	return slices.ContainsFunc(sp.writes, func(w string) bool {
+		return inside(rel, w) || inside(w, rel) && sp.root(w) == sp.root(rel)
+	})
 }
 
 // nested returns the roots in use below rel. A container that mounts rel must mount them too.
 func (sp *space) nested(rel string) []string {
-	return slices.DeleteFunc(slices.Clone(sp.roots), func(root string) bool { return root == rel || !inside(root, rel) || !sp.isWritten(root) })
+	return slices.DeleteFunc(slices.Clone(sp.roots), func(root string) bool {
+		return root == rel || !inside(root, rel) || !sp.isWritten(root)
+	})
 }
 
 // wasUploaded reports whether a service got the files at target from the cluster.
 func (sp *space) wasUploaded(service, target string) bool {
 	return slices.ContainsFunc(sp.Services, func(s workload.Service) bool {
-		return s.Name == service && slices.ContainsFunc(slices.Concat(s.Spec.Secrets, s.Spec.Configs), func(u workload.SecretUse) bool { return u.Target == target })
+		atTarget := func(u workload.SecretUse) bool { return u.Target == target }
+		return s.Name == service && slices.ContainsFunc(slices.Concat(s.Spec.Secrets, s.Spec.Configs), atTarget)
 	})
 }

@@ -17,10 +17,11 @@ var (
 	imageDigest   = lean.Regexp(`@sha256:([0-9a-f]{12})[0-9a-f]{52}`)
 )
 
-// Summary is Diff in the user's names. Where Diff has the generated names of two versions of some files, Summary has one
-// difference with Content.
+// Summary is Diff in the user's names. Where Diff has the generated names of two versions of some files, Summary has
+// one difference with Content.
 func Summary(from, to workload.App) []workload.Difference {
-	from, to = from.Clone(), to.Clone()
+	from = from.Clone()
+	to = to.Clone()
 	contents := alignContents(from, to)
 	hideVersions(from)
 	hideVersions(to)
@@ -99,7 +100,8 @@ func alignContents(from, to workload.App) (changed []workload.Difference) {
 // nameInPlaceOf returns the name of the file among others that is used in the same way as use, or "".
 func nameInPlaceOf(use workload.SecretUse, others []workload.SecretUse) string {
 	for _, other := range others {
-		use.Name, use.Version = other.Name, other.Version
+		use.Name = other.Name
+		use.Version = other.Version
 		if use == other {
 			return other.Name
 		}

@@ -20,7 +20,8 @@ func program(image string) string {
 
 // socketNote describes what a container sees through the Docker socket, and what replaces the well-known tools.
 func socketNote(image string) (message, hint string) {
-	return "the Docker socket is replaced by Podman's: it shows only the containers on this service's node, and piccolo may undo changes to them",
+	return "the Docker socket is replaced by Podman's: " +
+			"it shows only the containers on this service's node, and piccolo may undo changes to them",
 		map[string]string{
 			"traefik":      "x-piccolo: {host: NAME} routes to a service on any node",
 			"nginx-proxy":  "x-piccolo: {host: NAME} routes to a service on any node",
@@ -62,21 +63,23 @@ func (l traefikLabels) values(pattern string) (out []string) {
 	return slices.Compact(out)
 }
 
-// traefikRoutes warns about each service whose labels Traefik may not see. The labels are not applied, because Traefik's
-// own configuration may add a login to them.
+// traefikRoutes warns about each service whose labels Traefik may not see. The labels are not applied, because
+// Traefik's own configuration may add a login to them.
 func (p *project) traefikRoutes() {
 	for _, s := range p.app.Services {
 		labels := traefikLabelsOf(s)
 		enable := strings.ToLower(labels["enable"])
 		routed := enable == "true" || enable != "false" && len(labels.keys("*.routers.*")) > 0
-		if !routed || s.Web != nil || slices.ContainsFunc(p.app.Services, func(proxy workload.Service) bool { return discovers(proxy, s) }) {
+		findsService := func(proxy workload.Service) bool { return discovers(proxy, s) }
+		if !routed || s.Web != nil || slices.ContainsFunc(p.app.Services, findsService) {
 			continue
 		}
 		hint := "publish the service's port with ports instead"
 		if len(labels.keys("http.*")) > 0 || len(labels.keys("*.routers.*")) == 0 {
 			hint = labels.replacement(s, traefikLabelsOf(p.app.Services...))
 		}
-		p.warnAt("Traefik may not find this service: it reads only the labels of containers on its own node, and has no Swarm API", hint,
+		p.warnAt("Traefik may not find this service: "+
+			"it reads only the labels of containers on its own node, and has no Swarm API", hint,
 			"services", p.written(s.Name), "labels")
 	}
 }
@@ -94,8 +97,8 @@ func discovers(proxy, s workload.Service) bool {
 	return proxy.Name == s.Name || single && slices.Contains(proxy.Placement.Beside, s.Name)
 }
 
-// replacement returns a hint with the x-piccolo line for a service's labels, and with what that line lacks. Any service of
-// the app may define a middleware.
+// replacement returns a hint with the x-piccolo line for a service's labels, and with what that line lacks. Any service
+// of the app may define a middleware.
 func (l traefikLabels) replacement(s workload.Service, app traefikLabels) string {
 	simple := regexp.MustCompile("^Host\\([`\"]([\\w.-]+)[`\"]\\)(?: *&& *PathPrefix\\([`\"]([\\w./~-]+)[`\"]\\))?")
 	var host, prefix, secret string
@@ -106,7 +109,8 @@ func (l traefikLabels) replacement(s workload.Service, app traefikLabels) string
 			lost = append(lost, "the rule "+rule)
 		}
 		if m != nil && host == "" {
-			host, prefix = m[1], strings.TrimSuffix(m[2], "/")
+			host = m[1]
+			prefix = strings.TrimSuffix(m[2], "/")
 		}
 	}
 	line := "host: " + cmp.Or(host, "NAME")
@@ -144,7 +148,8 @@ func (l traefikLabels) replacement(s workload.Service, app traefikLabels) string
 	if secret != "" {
 		hint += ", with USER:PASSWORD lines in the secret " + secret
 	}
-	if lost = slices.Concat(lost, l.keys("http.routers.*.tls.options"), l.keys("??p.routers.*.entrypoints")); len(lost) > 0 {
+	lost = slices.Concat(lost, l.keys("http.routers.*.tls.options"), l.keys("??p.routers.*.entrypoints"))
+	if len(lost) > 0 {
 		hint += "; this does not replace " + strings.Join(lost, " or ") + ", which may restrict access"
 	}
 	return hint

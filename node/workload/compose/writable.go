@@ -56,11 +56,12 @@ func (w Writable) Write(out io.Writer, changed tree.Tree) error {
 	return cmp.Or(compressed.Close(), buffered.Flush())
 }
 
-// Deliver sets the delivery that the mounts of a writable path name. If fresh is set, a new copy of the path is filled with
-// the project's files. Otherwise it is filled from the given secret, unless that is empty.
+// Deliver sets the delivery that the mounts of a writable path name. If fresh is set, a new copy of the path is filled
+// with the project's files. Otherwise it is filled from the given secret, unless that is empty.
 func (r *Result) Deliver(w Writable, delivery string, fresh bool, secret string) {
 	if fresh && w.Secret.Content != nil {
-		if secret = w.Secret.Name; !slices.ContainsFunc(r.Files, func(f File) bool { return f.Kind == w.Secret.Kind && f.Name == secret }) {
+		secret = w.Secret.Name
+		if !slices.ContainsFunc(r.Files, func(f File) bool { return f.Kind == w.Secret.Kind && f.Name == secret }) {
 			r.Files = append(slices.Clip(r.Files), w.Secret)
 		}
 	}
@@ -80,7 +81,8 @@ func (r *Result) Deliver(w Writable, delivery string, fresh bool, secret string)
 func setDelivery(spec *workload.ContainerSpec, own, delivery string) (found bool) {
 	for n, m := range spec.Mounts {
 		if m.Type == workload.MountBind && workload.PathWithin(m.Source, own) {
-			spec.Mounts[n].Delivery, found = delivery, true
+			spec.Mounts[n].Delivery = delivery
+			found = true
 		}
 	}
 	return found
@@ -89,11 +91,16 @@ func setDelivery(spec *workload.ContainerSpec, own, delivery string) (found bool
 // deliverySuffix follows the name of a path in the key of its delivery in x-piccolo.project_files.
 const deliverySuffix = "/delivery"
 
-// addWritable lists the files of a root. current means that the latest revision mounts it. It returns the name of the secret
-// with the first contents, if the root needs one, and adds that secret or an Import.
+// addWritable lists the files of a root. current means that the latest revision mounts it. It returns the name of the
+// secret with the first contents, if the root needs one, and adds that secret or an Import.
 func (s *service) addWritable(root, target string, current bool) (secret string, err error) {
 	own := workload.OwnPath(s.app.Name, ownName(root))
-	w := Writable{Source: written(root), Name: ownName(root), Files: tree.Empty(), Kept: current || slices.Contains(s.space.Paths, own)}
+	w := Writable{
+		Source: written(root),
+		Name:   ownName(root),
+		Files:  tree.Empty(),
+		Kept:   current || slices.Contains(s.space.Paths, own),
+	}
 	w.Unfetched = s.unfetched(root)
 	if len(w.Unfetched) > 0 && !w.Kept {
 		return "", errors.New("not all of it was fetched")
@@ -114,12 +121,19 @@ func (s *service) addWritable(root, target string, current bool) (secret string,
 	content, err := w.files.secret()
 	var size int64
 	if err == nil {
-		w.Secret = File{Kind: workload.KindSecret, Name: s.archiveName(root), Own: true, Content: content, Source: w.Source}
+		w.Secret = File{
+			Kind:    workload.KindSecret,
+			Name:    s.archiveName(root),
+			Own:     true,
+			Content: content,
+			Source:  w.Source,
+		}
 		if len(w.Unfetched) > 0 && !s.isRegular(filepath.Join(s.dir, root)) {
 			w.Secret.Base = s.space.Current[own]
 			w.Secret.Deleted = s.deleted(root)
 		}
-	} else if errors.Is(err, errTooLarge) && s.folder == "" && s.out.Mode != workload.ModeGlobal && s.out.Replicas == 1 {
+	} else if errors.Is(err, errTooLarge) && s.folder == "" &&
+		s.out.Mode != workload.ModeGlobal && s.out.Replicas == 1 {
 		size, err = w.files.importSize()
 	}
 	if err == nil {
@@ -127,20 +141,29 @@ func (s *service) addWritable(root, target string, current bool) (secret string,
 	}
 	switch {
 	case err != nil && w.Kept:
-		s.warnAlways(fmt.Sprintf("edits of %s are not delivered: %v", w.Source, explainUpload(err)), "use `piccolo cp` to change its files", "volumes")
+		s.warnAlways(fmt.Sprintf("edits of %s are not delivered: %v", w.Source, explainUpload(err)),
+			"use `piccolo cp` to change its files", "volumes")
 		return "", nil
 	case err != nil:
 		return "", err
 	case w.Secret.Content != nil && !current:
 		secret = s.addUpload(w.Secret.Name, root, content)
 	case !w.Kept:
-		w.Imported, s.imports = true, append(s.imports, Import{w.Source, w.Name, s.out.Name, size, w.files})
+		w.Imported = true
+		s.imports = append(s.imports, Import{
+			Source:  w.Source,
+			Name:    w.Name,
+			Service: s.out.Name,
+			Bytes:   size,
+			files:   w.files,
+		})
 	}
 	s.writable = append(s.writable, w)
 	return secret, nil
 }
 
-// formerlyAt returns the name of the writable project path that the service has at target in the latest revision, or "".
+// formerlyAt returns the name of the writable project path that the service has at target in the latest revision, or
+// "".
 func (s *service) formerlyAt(target string) string {
 	for _, before := range s.space.Services {
 		if before.Name != s.out.Name {
