@@ -10,7 +10,11 @@ import (
 // start, for example during a download. They must keep their addresses and their traffic. sent is the network in
 // the node's current plan, whose instances are before. An instance that a rollback returns to next is included, so
 // that it keeps its number. Each result is a copy of the replacement with the old ID and host number.
-func Outgoing(sent *workload.ClusterNetwork, before, next []workload.Instance, statuses map[string]workload.InstanceStatus) (out []workload.Instance) {
+func Outgoing(
+	sent *workload.ClusterNetwork,
+	before, next []workload.Instance,
+	statuses map[string]workload.InstanceStatus,
+) (out []workload.Instance) {
 	staying := slices.DeleteFunc(slices.Clone(next), func(i workload.Instance) bool { return !has(before, i.ID) })
 	for v, e := range sent.Unplanned(staying) {
 		old := statuses[e.Instance]

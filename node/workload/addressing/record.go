@@ -56,7 +56,13 @@ func (r Record) Update(nodes, networks, services []string) (Record, error) {
 	if errs[1] != nil && r.Overflow {
 		given := maps.Clone(out.Networks)
 		maps.Copy(given, r.Networks) // include the numbers that were just released
-		out.Networks, errs[1] = number(given, networks, topology.MaxAppNetwork+1, topology.MaxOverflowNetwork, "network")
+		out.Networks, errs[1] = number(
+			given,
+			networks,
+			topology.MaxAppNetwork+1,
+			topology.MaxOverflowNetwork,
+			"network",
+		)
 	}
 	out.Services, errs[2] = number(r.Services, services, topology.FirstService, topology.MaxService, "service")
 	return out, errors.Join(errs[:]...)
@@ -110,7 +116,8 @@ func number(given map[string]int, keys []string, first, last int, what string) (
 		free--
 	}
 	if len(without) > 0 {
-		return out, fmt.Errorf("%w: the limit of %d %ss is reached; cannot add %s", ErrFull, len(taken), what, without[0])
+		return out, fmt.Errorf("%w: the limit of %d %ss is reached; cannot add %s",
+			ErrFull, len(taken), what, without[0])
 	}
 	return out, nil
 }
@@ -298,7 +305,11 @@ type Node struct {
 
 // Network builds the description that all nodes receive, with Slot unset. The apps are the desired revision of each
 // app, and plans holds the instances by node ID.
-func (r Record) Network(nodes []Node, apps []workload.App, plans map[string][]workload.Instance) workload.ClusterNetwork {
+func (r Record) Network(
+	nodes []Node,
+	apps []workload.App,
+	plans map[string][]workload.Instance,
+) workload.ClusterNetwork {
 	out := workload.ClusterNetwork{Range: r.Range}
 	for _, n := range nodes {
 		if slot := r.Slots[n.ID]; slot > 0 {

@@ -197,7 +197,9 @@ func (c *converter) index() error {
 		}
 	}
 	if workloads > workload.MaxServices {
-		return fmt.Errorf("namespace %s has %d workloads, but an app can have at most %d services: convert them in groups", c.Namespace, workloads, workload.MaxServices)
+		return fmt.Errorf(
+			"namespace %s has %d workloads, but an app can have at most %d services: convert them in groups",
+			c.Namespace, workloads, workload.MaxServices)
 	}
 	return nil
 }
@@ -240,10 +242,12 @@ func (c *converter) err() error {
 // validate loads the Compose file, and attributes its errors to the workloads.
 func (c *converter) validate(ctx context.Context, text string) error {
 	if len(c.services) > workload.MaxServices {
-		return fmt.Errorf("the containers become %d services, but an app can have at most %d: convert them in groups", len(c.services), workload.MaxServices)
+		return fmt.Errorf("the containers become %d services, but an app can have at most %d: convert them in groups",
+			len(c.services), workload.MaxServices)
 	}
 	if len(text) > compose.MaxFileSize {
-		return fmt.Errorf("the generated Compose file would have %d KiB, but the limit is %d KiB%s", len(text)>>10, compose.MaxFileSize>>10, c.largestConfigs())
+		return fmt.Errorf("the generated Compose file would have %d KiB, but the limit is %d KiB%s",
+			len(text)>>10, compose.MaxFileSize>>10, c.largestConfigs())
 	}
 	_, err := compose.Load(ctx, compose.Options{Files: []string{"-"}, Stdin: strings.NewReader(text), Dir: os.DevNull})
 	if invalid, ok := errors.AsType[*compose.Error](err); ok {
@@ -274,7 +278,8 @@ func (c *converter) largestConfigs() string {
 	if largest == nil {
 		return ""
 	}
-	return "; its largest configs come from ConfigMap " + strings.Join(largest, ", ") + ": remove them, and mount their files from the project"
+	return "; its largest configs come from ConfigMap " + strings.Join(largest, ", ") +
+		": remove them, and mount their files from the project"
 }
 
 // notes returns all notes, with one for each object or field that was not used.

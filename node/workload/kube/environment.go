@@ -110,7 +110,8 @@ func (e environment) expand(f field) string {
 		value, defined := e.plain[name].(string)
 		switch added += len(value); {
 		case e.secret[name] != nil:
-			f.fail("%s is a secret, which cannot be part of another value; store the whole value as a secret, or expand it with sh -c", ref)
+			f.fail("%s is a secret, which cannot be part of another value; "+
+				"store the whole value as a secret, or expand it with sh -c", ref)
 		case added > workload.MaxAppSize:
 			f.fail("is too long after expansion")
 		case defined:

@@ -69,7 +69,8 @@ func (c *converter) secret(ref field, keys ...string) string {
 		}
 		template += fmt.Sprintf("{{index .data %q | base64decode}}", key)
 	}
-	command := fmt.Sprintf("kubectl get -n %s secret/%s -o go-template='%s' | piccolo secret create %s -", c.Namespace, ref.text(), template, name)
+	command := fmt.Sprintf("kubectl get -n %s secret/%s -o go-template='%s' | piccolo secret create %s -",
+		c.Namespace, ref.text(), template, name)
 	if cmp.Or(c.commands[name], command) != command {
 		ref.fail("two keys would become secret %s; rename one", name)
 	}

@@ -86,7 +86,8 @@ func (c *converter) service(o *object) {
 	kind := spec.text("type")
 	if len(spec.get("loadBalancerSourceRanges").list()) > 0 || spec.get("loadBalancerClass").set() ||
 		o.get("metadata", "annotations", "service.beta.kubernetes.io/load-balancer-source-ranges").set() {
-		spec.get("type").note("the ports are not published, because their source ranges or load balancer class cannot be applied")
+		spec.get("type").note(
+			"the ports are not published, because their source ranges or load balancer class cannot be applied")
 		kind = "ClusterIP"
 	}
 	for _, port := range spec.get("ports").list() {
@@ -121,7 +122,8 @@ func (c *converter) networkPolicy(o *object) {
 		return
 	}
 	if !slices.Equal(spec.get("policyTypes").texts(), []string{"Egress"}) {
-		o.fail("ingress rules are not supported: the services of an app reach each other, and published ports are open; " + consent)
+		o.fail("ingress rules are not supported: " +
+			"the services of an app reach each other, and published ports are open; " + consent)
 		return
 	}
 	var allowed []any

@@ -90,9 +90,11 @@ func objects(file string, line int, value any) (out []*object) {
 	o := &object{file: file, line: line, used: map[string]bool{}}
 	keys, _ := value.(map[string]any)
 	o.field = field{of: o, value: keys}
+	// One assignment, so that a finding about these fields is not labeled with a partial ID.
 	o.kind, o.name, o.namespace = o.text("kind"), o.text("metadata", "name"), o.text("metadata", "namespace")
 	switch version := o.text("apiVersion"); {
-	case strings.HasPrefix(version, "kustomize.config.k8s.io/"), strings.HasSuffix(file, "kustomization.yaml") && o.kind == "":
+	case strings.HasPrefix(version, "kustomize.config.k8s.io/"),
+		strings.HasSuffix(file, "kustomization.yaml") && o.kind == "":
 		o.fail("must be built first; run `kubectl kustomize DIR | piccolo convert -`")
 	case strings.HasSuffix(file, "Chart.yaml"), o.kind != "ConfigMap" && isTemplate(fmt.Sprint(value)):
 		o.fail(unrendered)
@@ -115,7 +117,8 @@ func objects(file string, line int, value any) (out []*object) {
 
 // ignoreBookkeeping marks the metadata that only Kubernetes and its deployment tools read.
 func ignoreBookkeeping(metadata field) {
-	metadata.ignore("name", "labels", "uid", "resourceVersion", "generation", "creationTimestamp", "managedFields", "finalizers")
+	metadata.ignore("name", "labels", "uid", "resourceVersion", "generation",
+		"creationTimestamp", "managedFields", "finalizers")
 	annotations := metadata.get("annotations")
 	for _, key := range annotations.keys() {
 		switch prefix, _, _ := strings.Cut(key, "/"); prefix {

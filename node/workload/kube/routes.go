@@ -77,7 +77,8 @@ func (c *converter) routes() {
 		if i := slices.IndexFunc(lost, func(l route) bool {
 			return l.host == r.host || (l.guard != "" || !l.access.equal(access{})) && l.covers(r.host)
 		}); i >= 0 {
-			r.at.note("%s is not published: it could receive the requests of a route in %s that is not converted", r.host+r.path, lost[i].at.of.id())
+			r.at.note("%s is not published: it could receive the requests of a route in %s that is not converted",
+				r.host+r.path, lost[i].at.of.id())
 		} else {
 			c.publish(r)
 		}
@@ -120,7 +121,8 @@ func (c *converter) publish(r route) {
 	if keys, _ := c.secretKeys(r.certificate.text()); len(keys) > 0 {
 		r.pod.main.put("x-piccolo.certificate", c.secret(r.certificate, "tls.crt", "tls.key"))
 	} else { // a copy of a certificate from cert-manager would expire
-		r.certificate.note("is not in the input, so Piccolo issues the certificate; set acme_directory for a publicly trusted one, and acme_dns if the issuer used DNS-01")
+		r.certificate.note("is not in the input, so Piccolo issues the certificate; " +
+			"set acme_directory for a publicly trusted one, and acme_dns if the issuer used DNS-01")
 	}
 }
 
@@ -238,7 +240,8 @@ func gatewayRoutes(o *object) (out []route) {
 	for _, rule := range o.get("spec", "rules").list() {
 		if filters := rule.get("filters").list(); len(filters) == 1 {
 			redirect := filters[0].get("requestRedirect")
-			if redirect.get("scheme").value == "https" && !redirect.get("hostname").set() && !redirect.get("path").set() {
+			toHTTPS := redirect.get("scheme").value == "https"
+			if toHTTPS && !redirect.get("hostname").set() && !redirect.get("path").set() {
 				continue // only redirects to the route for HTTPS
 			}
 		}

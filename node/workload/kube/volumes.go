@@ -122,7 +122,8 @@ func (c *converter) emptyDir(p *pod, v field, use doc) {
 	name := p.name + "_" + v.text("name")
 	use["source"] = name
 	c.volumes[name] = doc{"x-piccolo": doc{"floating": true}}
-	v.get("name").note("becomes the volume %s, which updates do not empty, because sidecars on the host's network are independent services", name)
+	v.get("name").note("becomes the volume %s, which updates do not empty, "+
+		"because sidecars on the host's network are independent services", name)
 }
 
 func (p *pod) hasSidecar() bool {
@@ -176,7 +177,8 @@ func (c *converter) claim(p *pod, name string, spec field, use, out doc) {
 	class := spec.text("storageClassName")
 	if pv := c.boundVolume(name, class, spec); pv != nil && c.existingStorage(name, pv.get("spec"), use) {
 		pv.handled = true
-		pv.get("spec").ignore("accessModes", "capacity", "claimRef", "persistentVolumeReclaimPolicy", "storageClassName", "volumeMode")
+		pv.get("spec").ignore("accessModes", "capacity", "claimRef",
+			"persistentVolumeReclaimPolicy", "storageClassName", "volumeMode")
 		required := pv.get("spec", "nodeAffinity", "required")
 		nodeAffinity(required, p.main)
 		if !isHook(out) {
@@ -199,9 +201,11 @@ func (c *converter) claim(p *pod, name string, spec field, use, out doc) {
 	c.volumes[name] = volume
 	use.put("volume.nocopy", true)
 	if p.fsGroup(use, "2770") {
-		p.spec.get("securityContext", "fsGroup").note("applies to a claim's top directory and to new files; files that you import keep their group and mode")
+		p.spec.get("securityContext", "fsGroup").note(
+			"applies to a claim's top directory and to new files; files that you import keep their group and mode")
 	}
-	spec.get("resources").note("becomes the empty volume %s, without this size limit; bring its data with `piccolo volume import`", name)
+	spec.get("resources").note(
+		"becomes the empty volume %s, without this size limit; bring its data with `piccolo volume import`", name)
 }
 
 // boundVolume returns the PersistentVolume that a claim binds, or nil if the input does not determine one.

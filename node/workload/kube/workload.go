@@ -61,7 +61,8 @@ func (c *converter) workload(o *object) {
 	}
 	c.pods = append(c.pods, p)
 	if o.kind == "StatefulSet" && p.replicas > 1 {
-		spec.get("replicas").fail("replicas cannot have their own names and volumes; use one, and protect its volume with copies")
+		spec.get("replicas").fail(
+			"replicas cannot have their own names and volumes; use one, and protect its volume with copies")
 	}
 	c.apiAccess(p)
 	c.containers(p)
@@ -102,7 +103,9 @@ func (c *converter) apiAccess(p *pod) {
 		for _, s := range o.get("subjects").list() {
 			namesAccount := s.text("kind") == "ServiceAccount" && s.text("name") == account
 			if namesAccount && cmp.Or(s.text("namespace"), o.namespace, c.Namespace) == c.Namespace {
-				p.fail("uses the Kubernetes API through %s; skip the workload, or the binding if it works without the API", o.id())
+				p.fail(
+					"uses the Kubernetes API through %s; skip the workload, or the binding if it works without the API",
+					o.id())
 			}
 		}
 	}
@@ -154,7 +157,8 @@ func (p *pod) sidecar(in field, out doc, early bool) {
 		in.fail("a sidecar requires a workload that keeps running, with one replica")
 	}
 	if early {
-		in.get("restartPolicy").note("the sidecar starts after the main container and all init containers, not before them")
+		in.get("restartPolicy").note(
+			"the sidecar starts after the main container and all init containers, not before them")
 	}
 	out["network_mode"] = "service:" + p.name
 	if p.spec.flag("hostNetwork") {

@@ -44,7 +44,8 @@ type Backup struct {
 	At time.Time `json:"at,omitzero"`
 }
 
-// WithDisks returns the cluster after an app's disks have become the given ones, and its data is ready for its revision.
+// WithDisks returns the cluster after an app's disks have become the given ones, and its data is ready for its
+// revision.
 func (c Cluster) WithDisks(app workload.App, disks []Disk) Cluster {
 	others := slices.DeleteFunc(slices.Clone(c.Disks), func(d Disk) bool { return d.App == app.Name })
 	c.Disks = append(others, disks...)

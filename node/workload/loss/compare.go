@@ -21,7 +21,8 @@ type DataRisk struct {
 
 // rank orders the fates of services, and those of data, from the best to the worst.
 func (f Fate) rank() int {
-	return slices.Index([]Fate{Answers, Moves, Impaired, Down, Stays, Follows, Safe, Behind, FromBackup, Empty, Lost}, f)
+	bestFirst := []Fate{Answers, Moves, Impaired, Down, Stays, Follows, Safe, Behind, FromBackup, Empty, Lost}
+	return slices.Index(bestFirst, f)
 }
 
 // ServiceRisks returns the worst that the loss of one node does to each service, by APP/SERVICE.
@@ -61,7 +62,8 @@ func Warnings(before, after Forecast) (warnings []string) {
 		advised[w.Remedy] = true
 		warnings = append(warnings, fmt.Sprintf("if %s is lost, %s (%s): %s", node, effect, w.Reason, w.Remedy.Text))
 	}
-	oldData, newData := before.DataRisks(), after.DataRisks()
+	oldData := before.DataRisks()
+	newData := after.DataRisks()
 	for _, ref := range slices.Sorted(maps.Keys(newData)) {
 		now := newData[ref]
 		was, existed := oldData[ref]
@@ -82,7 +84,8 @@ func Warnings(before, after Forecast) (warnings []string) {
 			warnings = append(warnings, fmt.Sprintf(format, now.Without, ref, time.Duration(now.MaxLoss)))
 		}
 	}
-	oldServices, newServices := before.ServiceRisks(), after.ServiceRisks()
+	oldServices := before.ServiceRisks()
+	newServices := after.ServiceRisks()
 	for _, ref := range slices.Sorted(maps.Keys(newServices)) {
 		now := newServices[ref]
 		if oldServices[ref].Survives() && !now.Survives() && !advised[now.Remedy] {

@@ -31,8 +31,8 @@ func (d located) floating() bool {
 	return !slices.ContainsFunc(d.Services, func(name string) bool { return !d.app.Service(name).Placement.Floating })
 }
 
-// Unprotected returns the data of an app, as APP/NAME, that is on the nodes and has neither copies nor backups. Floating
-// volumes are expendable.
+// Unprotected returns the data of an app, as APP/NAME, that is on the nodes and has neither copies nor backups.
+// Floating volumes are expendable.
 func Unprotected(app workload.App) (refs []string) {
 	for _, d := range app.Data() {
 		protected := d.Protection.Mirrored() || d.Protection.Backup.To != ""
@@ -62,7 +62,9 @@ func (c *Cluster) locateData() map[string][]located {
 				d.nodes = c.keepers(data)
 			}
 			if path := cmp.Or(d.Path, app.Volumes[d.Source()].Bound()); path != "" && d.disk == nil {
-				d.nodes = slices.DeleteFunc(d.nodes, func(id string) bool { return c.board(id).Shares.Locate(path) != "" })
+				d.nodes = slices.DeleteFunc(d.nodes, func(id string) bool {
+					return c.board(id).Shares.Locate(path) != ""
+				})
 			}
 			all[app.Name] = append(all[app.Name], d)
 		}
@@ -71,7 +73,11 @@ func (c *Cluster) locateData() map[string][]located {
 		for key, name := range disk.Volumes {
 			if !slices.ContainsFunc(all[disk.App], func(d located) bool { return d.Key == key }) {
 				data := workload.Data{Key: key, App: disk.App, Name: name}
-				all[disk.App] = append(all[disk.App], located{Data: data, nodes: []string{disk.Writer}, disk: &c.Disks[n]})
+				all[disk.App] = append(all[disk.App], located{
+					Data:  data,
+					nodes: []string{disk.Writer},
+					disk:  &c.Disks[n],
+				})
 			}
 		}
 	}
@@ -125,7 +131,8 @@ func (s *scenario) dataFate(d located, services map[string]ServiceFate) DataFate
 	target := d.Protection.Backup.To
 	losesTarget := !s.outlasts(target)
 	if target != "" && !losesTarget && !noBackupYet {
-		fate.Backup, fate.BackupAt = target, backup.At
+		fate.Backup = target
+		fate.BackupAt = backup.At
 	}
 	if d.disk != nil && s.followDisk(&fate, d, services) {
 		return fate
@@ -163,16 +170,19 @@ func (s *scenario) followDisk(fate *DataFate, d located, services map[string]Ser
 	copies := within(d.disk.Copies, s.remaining)
 	switch {
 	case slices.Contains(s.remaining, d.disk.Writer):
-		fate.Fate, fate.Node = Stays, s.name(d.disk.Writer)
+		fate.Fate = Stays
+		fate.Node = s.name(d.disk.Writer)
 	case successor != "":
-		fate.Fate, fate.Node = Follows, s.name(successor)
+		fate.Fate = Follows
+		fate.Node = s.name(successor)
 		fate.MaxLoss = d.disk.MaxLoss
 		fate.Weakness = s.failoverObstacle(d, services)
 		if fate.Cause != "" {
 			fate.Fate = Safe
 		}
 	case len(copies) > 0:
-		fate.Fate, fate.Node = Behind, s.name(copies[0])
+		fate.Fate = Behind
+		fate.Node = s.name(copies[0])
 		fate.Weakness = s.uncopied(d)
 	default:
 		return false
@@ -204,7 +214,8 @@ func (s *scenario) anonymousFates() []DataFate {
 	for _, id := range s.lost {
 		for _, i := range s.board(id).Statuses {
 			for _, target := range i.Anonymous {
-				list = append(list, DataFate{App: i.App, Name: i.Service + ":" + target, Fate: Empty, Weakness: Weakness{
+				name := i.Service + ":" + target
+				list = append(list, DataFate{App: i.App, Name: name, Fate: Empty, Weakness: Weakness{
 					Cause:  NoCopy,
 					Reason: "it is an anonymous volume",
 					Remedy: Remedy{Text: "to keep the files, mount a named volume with copies at " + target},

@@ -164,12 +164,14 @@ func (s *scenario) serviceFate(o placement.Outcome) (_ ServiceFate, affected boo
 		answering = within(o.Ready, o.After)
 	}
 	if len(answering) > 0 {
-		fate.Fate, fate.Nodes = Answers, s.names(answering)
+		fate.Fate = Answers
+		fate.Nodes = s.names(answering)
 		return fate, true
 	}
 	fate.Weakness = combine(s.obstacles(o))
 	if fate.Cause == "" {
-		fate.Fate, fate.Nodes = Moves, s.names(o.After)
+		fate.Fate = Moves
+		fate.Nodes = s.names(o.After)
 		fate.After = topology.Duration(o.Delay)
 	}
 	return fate, true
@@ -200,7 +202,12 @@ func (s *scenario) followDependencies(outcomes []placement.Outcome, fates map[st
 				}
 				fate, affected := fates[o.App.Name+"/"+o.Service.Name]
 				if !affected {
-					fate = ServiceFate{App: o.App.Name, Service: o.Service.Name, Fate: Answers, Nodes: s.names(o.Before)}
+					fate = ServiceFate{
+						App:     o.App.Name,
+						Service: o.Service.Name,
+						Fate:    Answers,
+						Nodes:   s.names(o.Before),
+					}
 				}
 				if fate.Survives() {
 					fate.Fate = Impaired

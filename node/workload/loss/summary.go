@@ -21,7 +21,8 @@ func (f Forecast) Visible(to Viewer) Forecast {
 	if !to.Limited() {
 		return f
 	}
-	f.Nodes, f.Sites = slices.Clone(f.Nodes), slices.Clone(f.Sites)
+	f.Nodes = slices.Clone(f.Nodes)
+	f.Sites = slices.Clone(f.Sites)
 	for _, losses := range [][]Loss{f.Nodes, f.Sites} {
 		for i, l := range losses {
 			losses[i] = l.only(to.Sees)
@@ -33,7 +34,9 @@ func (f Forecast) Visible(to Viewer) Forecast {
 
 func (l Loss) only(sees func(app string) bool) Loss {
 	all := l
-	l.Services, l.Data, l.Endpoints = []ServiceFate{}, []DataFate{}, []EndpointFate{}
+	l.Services = []ServiceFate{}
+	l.Data = []DataFate{}
+	l.Endpoints = []EndpointFate{}
 	for _, s := range all.Services {
 		if sees(s.App) {
 			s.setWhy(s.Why().WithoutOthers())

@@ -26,7 +26,10 @@ var plainWord = lean.Regexp(`^[A-Za-z0-9][A-Za-z0-9._/-]*$`)
 // Why returns the reason with its marks.
 func (w Weakness) Why() workload.Text { return workload.Text{Plain: w.Reason, Marks: w.Marks} }
 
-func (w *Weakness) setWhy(t workload.Text) { w.Reason, w.Marks = t.Plain, t.Marks }
+func (w *Weakness) setWhy(t workload.Text) {
+	w.Reason = t.Plain
+	w.Marks = t.Marks
+}
 
 func run(command string) Remedy { return Remedy{Text: "run `" + command + "`", Command: command} }
 
@@ -43,7 +46,8 @@ func combine(all []Weakness) (first Weakness) {
 		}
 		first = cmp.Or(first, w)
 		if first.Remedy.Compose == "" {
-			first.Remedy.Compose, first.Remedy.TopLevel = w.Remedy.Compose, w.Remedy.TopLevel
+			first.Remedy.Compose = w.Remedy.Compose
+			first.Remedy.TopLevel = w.Remedy.TopLevel
 		}
 		texts = append(texts, w.Remedy.Text)
 		if w.Remedy.Command != "" {
@@ -148,7 +152,8 @@ func (s *scenario) uncopied(d located) Weakness {
 	case len(absent) > 0:
 		w.Remedy.Text = "bring " + s.list(absent) + " back"
 	case len(d.disk.Copies) > 0 && len(without(d.disk.Copies, s.lost)) == 0:
-		w.Cause, w.Reason = NoCopy, "all copies of volume "+d.Name+" are at this site"
+		w.Cause = NoCopy
+		w.Reason = "all copies of volume " + d.Name + " are at this site"
 		w.Remedy.Text = "move it to another site with `piccolo volume move " + ref + " NODE`, or back it up there"
 	default:
 		w.Remedy.Text = "wait for the copy, whose progress `piccolo volume show " + ref + "` shows"
@@ -163,7 +168,9 @@ func (s *scenario) protect(d located) Remedy {
 	}
 	service := d.app.Service(d.Services[0])
 	if service.Mode == workload.ModeGlobal || service.Replicas > 1 {
-		return Remedy{Text: "keep it on a file server, because the data of several instances can have no copies or backups"}
+		return Remedy{
+			Text: "keep it on a file server, because the data of several instances can have no copies or backups",
+		}
 	}
 	mirrored := *d.app
 	mirrored.Protections = map[string]workload.Protection{d.Source(): {Copies: new(1)}}
@@ -187,7 +194,9 @@ func (s *scenario) protect(d located) Remedy {
 		}
 	}
 	if len(targets) == 0 {
-		return Remedy{Text: "add a target with `piccolo backup target add`, and name it in the volume's `x-piccolo.backup`"}
+		return Remedy{
+			Text: "add a target with `piccolo backup target add`, and name it in the volume's `x-piccolo.backup`",
+		}
 	}
 	return set("x-piccolo: {backup: "+slices.Min(targets)+"}", service.Name)
 }
@@ -210,7 +219,8 @@ func (s *scenario) unplaced(o placement.Outcome) Weakness {
 	w := Weakness{Cause: NoNode}
 	w.setWhy(cmp.Or(o.Why, workload.Say("no other node can run it")))
 	if o.Why.Code == workload.ReasonNoRoom {
-		w.Cause, w.Remedy = NoRoom, makeRoom(o)
+		w.Cause = NoRoom
+		w.Remedy = makeRoom(o)
 	} else {
 		w.Remedy = s.provideNode(o)
 	}
@@ -221,7 +231,8 @@ func (s *scenario) unplaced(o placement.Outcome) Weakness {
 func makeRoom(o placement.Outcome) Remedy {
 	want := o.Service.Spec.Reservations
 	cpus := math.Floor(o.Room.CPU*100) / 100
-	lacksMemory, lacksCPU := want.Memory > o.Room.Memory, want.CPU > o.Room.CPU
+	lacksMemory := want.Memory > o.Room.Memory
+	lacksCPU := want.CPU > o.Room.CPU
 	if lacksMemory && o.Room.Memory < leastReservation || lacksCPU && cpus <= 0 {
 		return Remedy{Text: "add a node, or remove the reservations of service " + o.Service.Name}
 	}
@@ -247,7 +258,8 @@ func (s *scenario) provideNode(o placement.Outcome) Remedy {
 		unconstrained := *o.Service
 		unconstrained.Placement.Constraints = nil
 		deviceless := *o.Service
-		deviceless.Spec.Devices, deviceless.Spec.CDI = nil, nil
+		deviceless.Spec.Devices = nil
+		deviceless.Spec.CDI = nil
 		suited := b.Unsuited(o.Service) == ""
 		ready := !b.Lost && b.Node.Status == topology.StatusReady
 		switch name := b.Node.Name; {
@@ -269,7 +281,8 @@ func (s *scenario) provideNode(o placement.Outcome) Remedy {
 	return cmp.Or(back, label, relax, attach, Remedy{Text: "add a node that can run service " + o.Service.Name})
 }
 
-// mayReceive reports whether a node outlasts the loss, and is the one that takes over the service's disk if there is one.
+// mayReceive reports whether a node outlasts the loss, and is the one that takes over the service's disk if there is
+// one.
 func (s *scenario) mayReceive(o placement.Outcome, node string) bool {
 	for _, d := range s.dataOf(o) {
 		if d.disk != nil && s.successor(d.disk) != "" {
@@ -287,7 +300,10 @@ func meetConstraints(service *workload.Service, n topology.Node) Remedy {
 			continue
 		}
 		if c.Key == "node.platform.arch" { // a deploy adds it for an image that does not fit all nodes
-			return Remedy{Text: "give service " + service.Name + " an image for " + n.Platform.Arch + ", and allow that architecture"}
+			return Remedy{
+				Text: "give service " + service.Name + " an image for " + n.Platform.Arch +
+					", and allow that architecture",
+			}
 		}
 		unmet = append(unmet, "`"+c.String()+"`")
 		// Changing a label could move other services away. The text comes from a user, and must be safe in a shell.

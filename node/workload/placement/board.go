@@ -161,7 +161,8 @@ func (b *Board) leftBehind(i workload.Instance) string {
 			if b.Node.Format < 4 {
 				return "it starts empty at " + andList(targets) + ", because anonymous volumes do not move"
 			}
-			return "it starts empty at " + andList(targets) + ", and " + b.Node.Name + " keeps those files as an old copy"
+			return "it starts empty at " + andList(targets) +
+				", and " + b.Node.Name + " keeps those files as an old copy"
 		}
 	}
 	return ""

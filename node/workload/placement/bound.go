@@ -119,7 +119,8 @@ func (p *planner) crowding(q request, tight []*board) string {
 				n = nano(it.reserved().CPU)
 			}
 			if n > amount && it.slot.service != q.slot.service && p.couldMove(it) {
-				most, amount = it, n
+				most = it
+				amount = n
 			}
 		}
 		if most == nil {
@@ -129,7 +130,8 @@ func (p *planner) crowding(q request, tight []*board) string {
 		if cpu {
 			what = fmt.Sprintf("%.3g CPUs", float64(amount)/billion)
 		}
-		return fmt.Sprintf("; on %s %s/%s reserves %s but could run elsewhere: redeploy %s with the constraint node.hostname!=%s on that service",
+		return fmt.Sprintf("; on %s %s/%s reserves %s but could run elsewhere: "+
+			"redeploy %s with the constraint node.hostname!=%s on that service",
 			b.Node.Name, most.App, most.Service, what, most.App, b.Node.Name)
 	}
 	return ""

@@ -98,9 +98,11 @@ func (it *item) neverHealthy() workload.Text {
 		switch on := it.slot.service.app.byName[d.Service]; {
 		case d.Condition != workload.ConditionHealthy || d.Optional || on == nil:
 		case on.has(unchecked):
-			return workload.Say("its dependency ", on.name, " has no health check: add one, or use the condition service_started")
+			return workload.Say("its dependency ", on.name,
+				" has no health check: add one, or use the condition service_started")
 		case on.has(exited) && !on.has(func(x *item) bool { return !exited(x) }):
-			return workload.Say("its dependency ", on.name, " has exited: for a job, use the condition service_completed_successfully")
+			return workload.Say("its dependency ", on.name,
+				" has exited: for a job, use the condition service_completed_successfully")
 		}
 	}
 	return workload.Text{}

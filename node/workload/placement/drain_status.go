@@ -97,7 +97,12 @@ func JudgeDrain(node string, steps []DrainStep, instances []workload.InstanceSta
 
 // progressOf returns the progress of the slot with these instances, and its replacement, which is zero if there is
 // none. unplaced holds the apps that have an instance without a node.
-func progressOf(node string, step DrainStep, instances []workload.InstanceStatus, unplaced map[string]bool) (p DrainProgress, next workload.InstanceStatus) {
+func progressOf(
+	node string,
+	step DrainStep,
+	instances []workload.InstanceStatus,
+	unplaced map[string]bool,
+) (p DrainProgress, next workload.InstanceStatus) {
 	listed := false
 	stopped := true
 	parked := step.Action != DrainMoves

@@ -42,7 +42,11 @@ func (p *planner) findProtected() {
 }
 
 // dataStateOf returns the dataState of a container of s with the given spec and volumes.
-func (p *planner) dataStateOf(s *service, spec workload.ContainerSpec, volumes map[string]workload.Volume) (data dataState) {
+func (p *planner) dataStateOf(
+	s *service,
+	spec workload.ContainerSpec,
+	volumes map[string]workload.Volume,
+) (data dataState) {
 	if len(p.Homes)+len(p.protected) == 0 {
 		return data
 	}
@@ -64,7 +68,8 @@ func (p *planner) dataStateOf(s *service, spec workload.ContainerSpec, volumes m
 		if h.Node != "" && s.def.Mode != workload.ModeGlobal {
 			data.node = cmp.Or(data.node, h.Node)
 			if data.node != h.Node {
-				data.wait = cmp.Or(data.wait, "its volumes are on different nodes: move them to one with `piccolo volume move`")
+				data.wait = cmp.Or(data.wait,
+					"its volumes are on different nodes: move them to one with `piccolo volume move`")
 			}
 		}
 		if h.Dir != "" || h.Generation != 0 {

@@ -48,13 +48,14 @@ type LacksImage func(node, image string) bool
 // serviceKey identifies a service across schedules.
 type serviceKey struct{ app, service string }
 
-// Lose schedules the cluster without the given nodes until nothing changes, and returns the outcome for each service that
-// is meant to run now, sorted by name. New instances become healthy unless their node lacks their image. s.Homes must
-// say where the data is after the loss.
+// Lose schedules the cluster without the given nodes until nothing changes, and returns the outcome for each service
+// that is meant to run now, sorted by name. New instances become healthy unless their node lacks their image. s.Homes
+// must say where the data is after the loss.
 func (s Situation) Lose(nodes []string, lacks LacksImage) []Outcome {
 	outcomes := s.running(nodes)
 	stages := s.stages(nodes)
-	s.Boards, s.Targets = slices.Clone(s.Boards), slices.Clone(s.Targets)
+	s.Boards = slices.Clone(s.Boards)
+	s.Targets = slices.Clone(s.Targets)
 	s.markLost(nodes, stages[0])
 	p := s.settle(s.plan(), outcomes, lacks)
 	for _, lostFor := range stages[1:] {
@@ -75,8 +76,8 @@ func (s Situation) Lose(nodes []string, lacks LacksImage) []Outcome {
 	return list
 }
 
-// settle advances s from the schedule p until the nodes' next reports would move nothing, and returns the last schedule.
-// Each stage must settle before the next: a displacement changes the room that a later service finds.
+// settle advances s from the schedule p until the nodes' next reports would move nothing, and returns the last
+// schedule. Each stage must settle before the next: a displacement changes the room that a later service finds.
 func (s *Situation) settle(p *planner, outcomes map[serviceKey]*Outcome, lacks LacksImage) *planner {
 	for range previewRounds {
 		p.recordDisplaced(outcomes)
@@ -168,7 +169,8 @@ func (s *Situation) markLost(nodes []string, lostFor time.Duration) {
 	}
 }
 
-// assumeCreated gives a container to the instances that p has placed. A later move prefers the nodes that have their images.
+// assumeCreated gives a container to the instances that p has placed. A later move prefers the nodes that have their
+// images.
 func (s *Situation) assumeCreated(p *planner, lacks LacksImage) {
 	for i := range s.Boards {
 		b := &s.Boards[i]
@@ -195,7 +197,8 @@ func (s *Situation) assumeCreated(p *planner, lacks LacksImage) {
 func (p *planner) fillLater(boards []Board) {
 	for _, later := range boards {
 		b := p.boardOf(later.Node.ID)
-		b.LostFor, b.Released = later.LostFor, later.Released
+		b.LostFor = later.LostFor
+		b.Released = later.Released
 		b.Statuses = later.Statuses
 		b.images = nil
 	}
@@ -219,7 +222,8 @@ func (p *planner) recordDisplaced(outcomes map[serviceKey]*Outcome) {
 	}
 }
 
-// awaitsReports reports whether an instance has to stop or lacks its image. Its node's next report may then cause a move.
+// awaitsReports reports whether an instance has to stop or lacks its image. Its node's next report may then cause a
+// move.
 func (p *planner) awaitsReports(lacks LacksImage) bool {
 	for _, b := range p.boards {
 		for _, it := range b.items {
@@ -252,7 +256,8 @@ func (s *Situation) failPulls(lacks LacksImage) {
 			i := &b.Assigned[n]
 			status := b.Statuses[i.ID]
 			if !b.Lost && !i.Stopped && lacks.of(b.Node.ID, i, &status) != "" {
-				status.State, status.ReasonCode = workload.StateBackOff, workload.ReasonPullNotFound
+				status.State = workload.StateBackOff
+				status.ReasonCode = workload.ReasonPullNotFound
 				b.Statuses[i.ID] = status
 			}
 		}
@@ -261,7 +266,8 @@ func (s *Situation) failPulls(lacks LacksImage) {
 
 // conclude completes the outcome of a service from the last schedule.
 func (p *planner) conclude(o *Outcome, s *service, lacks LacksImage) {
-	o.App, o.Service = &s.app.def, &s.def
+	o.App = &s.app.def
+	o.Service = &s.def
 	o.Delay = moveDelay(&s.def)
 	failing := []workload.InstanceState{workload.StateBackOff, workload.StateFailed, workload.StateUnhealthy}
 	var stuck []*item
@@ -307,8 +313,8 @@ func (p *planner) explainOutage(o *Outcome, s *service, stuck []*item, lacks Lac
 	}
 }
 
-// Unsuited returns why a node could not run a service even if it were Ready and empty, or "". The reason is a phrase that
-// follows the node's name.
+// Unsuited returns why a node could not run a service even if it were Ready and empty, or "". The reason is a phrase
+// that follows the node's name.
 func (b Board) Unsuited(s *workload.Service) string {
 	if why := forbids(s, &b.Node); why != "" {
 		return why

@@ -28,7 +28,11 @@ type hostMount struct {
 }
 
 // hostMounts returns a container's mounts of host paths, except those that a protected disk replaces.
-func (p *planner) hostMounts(s *service, spec workload.ContainerSpec, volumes map[string]workload.Volume) (out []hostMount) {
+func (p *planner) hostMounts(
+	s *service,
+	spec workload.ContainerSpec,
+	volumes map[string]workload.Volume,
+) (out []hostMount) {
 	for _, m := range spec.Mounts {
 		if path := m.HostPath(volumes); path != "" {
 			if key := m.DataKey(s.app.Record.Name, volumes); !p.protected[key] && p.Homes[key].Dir == "" {

@@ -130,7 +130,8 @@ func netMoves(before []Board, after map[string][]workload.Instance, why map[plac
 	byNodeID := func(x, y Board) int { return cmp.Compare(x.Node.ID, y.Node.ID) }
 	for _, b := range lean.SortedFunc(slices.Values(before), byNodeID) {
 		node := b.Node.ID
-		was, is := byID(b.Assigned), byID(after[node])
+		was := byID(b.Assigned)
+		is := byID(after[node])
 		for _, i := range b.Assigned {
 			if now, kept := is[i.ID]; !kept || now.Stopped && !i.Stopped {
 				ending[slotOf(i)] = append(ending[slotOf(i)], Move{

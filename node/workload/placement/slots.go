@@ -115,7 +115,11 @@ func (s Situation) CachingHashes() Situation {
 }
 
 // cachedHash returns the hash of a service's spec in a revision. It calls compute unless the hash is cached.
-func (p *planner) cachedHash(of *workload.App, s *workload.Service, compute func(*workload.ContainerSpec) string) string {
+func (p *planner) cachedHash(
+	of *workload.App,
+	s *workload.Service,
+	compute func(*workload.ContainerSpec) string,
+) string {
 	if p.hashes == nil {
 		return compute(&s.Spec)
 	}
@@ -192,7 +196,8 @@ func (s *service) instance(sl *slot, def *workload.Service, of workload.App) wor
 
 // choose divides the slots into wanted and extra.
 func (s *service) choose(p *planner) {
-	s.wanted, s.extra = nil, nil
+	s.wanted = nil
+	s.extra = nil
 	names := map[string]bool{}
 	switch {
 	case s.gone:

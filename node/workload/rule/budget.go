@@ -240,7 +240,8 @@ func checkSize(root ast.Node) (err error) {
 			_ = recover() // a panic is the only way to end ast.Walk
 		}
 	}()
-	nodes, patterns := 0, 0
+	nodes := 0
+	patterns := 0
 	ast.Walk(&root, visitor(func(n ast.Node) {
 		if b, ok := n.(*ast.BinaryNode); ok && b.Operator == "matches" {
 			if literal, ok := b.Right.(*ast.StringNode); ok {

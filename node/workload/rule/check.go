@@ -92,7 +92,8 @@ func Check(app workload.App) (all []Problem) {
 			rule := rules.at(strconv.Itoa(i))
 			rule.rule(s, r, s.Rules[:i])
 			if r.Do == workload.DoSet {
-				rule.at("signal").must(!setters[r.Signal], "another rule already sets this signal: combine their conditions with ||")
+				rule.at("signal").must(!setters[r.Signal],
+					"another rule already sets this signal: combine their conditions with ||")
 				setters[r.Signal] = true
 			}
 		}
@@ -127,7 +128,8 @@ func CheckValue(v any) error {
 		}
 	case string:
 		if !plain(v) {
-			return fmt.Errorf("must be at most %d bytes of UTF-8 text without control characters", workload.MaxSignalValue)
+			return fmt.Errorf("must be at most %d bytes of UTF-8 text without control characters",
+				workload.MaxSignalValue)
 		}
 		return nil
 	}
@@ -140,7 +142,8 @@ func plain(text string) bool {
 }
 
 func (c checker) signal(name string, s workload.Signal) {
-	c.must(signalName.MatchString(name), "invalid name: use 1 to 63 letters, digits and '_', and do not start with a digit")
+	c.must(signalName.MatchString(name),
+		"invalid name: use 1 to 63 letters, digits and '_', and do not start with a digit")
 	if c.must(s.Default != nil, "default is required, and determines the signal's type") {
 		c.at("default").check(CheckValue(s.Default))
 	}
@@ -241,7 +244,8 @@ func (c checker) rule(s workload.Service, r workload.Rule, earlier []workload.Ru
 func (c checker) trigger(r workload.Rule) []string {
 	if r.Do == workload.DoEnable || r.Do == workload.DoAlert || r.Do == workload.DoSet {
 		c.must(r.When != "" && r.At == "" && r.Every == 0,
-			"do: %s lasts while a condition holds: use when, such as when: time.hour >= 8, and neither at nor every", r.Do)
+			"do: %s lasts while a condition holds: "+
+				"use when, such as when: time.hour >= 8, and neither at nor every", r.Do)
 	}
 	c.at("every").must(r.Every == 0 || r.At == "", "cannot be combined with at")
 	c.at("for").must(r.For == 0 || r.When != "", "requires when")

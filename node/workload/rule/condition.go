@@ -33,22 +33,24 @@ func (r *Rule) condition(text string, signals map[string]workload.Signal) (*prog
 		env["nodes"] = []Node{}
 		env["apps"] = []App{}
 		env["instances"] = []Instance{}
-		l.names = fmt.Sprintf("a rule with do: %s runs on the leader and can read signals, time, service, nodes, apps and instances", r.Do)
+		l.names = fmt.Sprintf(
+			"a rule with do: %s runs on the leader and can read signals, time, service, nodes, apps and instances",
+			r.Do)
 	}
 	l.options = []expr.Option{expr.Env(env), expr.DisableBuiltin("now")}
 	root, err := l.parse(text)
 	if err != nil {
 		return nil, err
 	}
-	if err := r.noteReads(root, env, signals); err != nil {
+	if err := r.addReads(root, env, signals); err != nil {
 		return nil, err
 	}
 	return l.compile(text)
 }
 
-// noteReads adds the facts that an expression reads to r.reads. Facts must be named literally, so that Step can tell
+// addReads adds the facts that an expression reads to r.reads. Facts must be named literally, so that Step can tell
 // whether they are known.
-func (r *Rule) noteReads(root ast.Node, env map[string]any, signals map[string]workload.Signal) error {
+func (r *Rule) addReads(root ast.Node, env map[string]any, signals map[string]workload.Signal) error {
 	bare := 0 // uses of a record without a field name
 	isRecord := func(name string) bool { return slices.Contains([]string{"signals", "time", "service", "$env"}, name) }
 	ast.Walk(&root, visitor(func(n ast.Node) {
@@ -80,7 +82,8 @@ func (r *Rule) noteReads(root ast.Node, env map[string]any, signals map[string]w
 		case !ok:
 			return fmt.Errorf("unknown signal %.70q: declare it under signals in the top-level x-piccolo", name)
 		case s.Metric != "" && r.Do.OnNode():
-			return fmt.Errorf("signal %s is a metric, which only the leader reads: pass it on through a rule with do: set", name)
+			return fmt.Errorf(
+				"signal %s is a metric, which only the leader reads: pass it on through a rule with do: set", name)
 		}
 	}
 	if bare > 0 {

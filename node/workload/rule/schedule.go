@@ -30,7 +30,8 @@ const allMinutes, allHours uint64 = 1<<60 - 1, 1<<24 - 1
 func loadZone(name string) (*time.Location, error) {
 	zone, err := time.LoadLocation(name)
 	if err != nil || name == "Local" || name == "localtime" { // these differ between nodes
-		return nil, fmt.Errorf("unknown time zone %.70q: use a name such as Europe/Berlin, and check that tzdata is installed", name)
+		return nil, fmt.Errorf(
+			"unknown time zone %.70q: use a name such as Europe/Berlin, and check that tzdata is installed", name)
 	}
 	return zone, nil
 }
@@ -45,7 +46,8 @@ func StandardSchedule(text string) string {
 			"@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *",
 		}[strings.Join(fields, " ")], text)
 	}
-	numbers := strings.NewReplacer("-sun", "-7", "sun", "0", "mon", "1", "tue", "2", "wed", "3", "thu", "4", "fri", "5", "sat", "6")
+	numbers := strings.NewReplacer("-sun", "-7",
+		"sun", "0", "mon", "1", "tue", "2", "wed", "3", "thu", "4", "fri", "5", "sat", "6")
 	days := strings.Split(numbers.Replace(fields[4]), ",")
 	for i, day := range days {
 		if from, step, ok := strings.Cut(day, "-7/"); ok {
@@ -70,7 +72,9 @@ func parseSchedule(text string, zone *time.Location) (*schedule, error) {
 	case strings.Contains(text, "TZ="): // can panic the parser
 		return nil, errors.New("must not contain a time zone: set timezone in the top-level x-piccolo")
 	case len(fields) != 5 || len(text) > maxText:
-		return nil, fmt.Errorf(`invalid schedule %.70q: must be five fields (minute, hour, day, month, weekday), such as "30 2 * * *"`, text)
+		return nil, fmt.Errorf(
+			`invalid schedule %.70q: must be five fields (minute, hour, day, month, weekday), such as "30 2 * * *"`,
+			text)
 	}
 	days := strings.Split(fields[4], ",")
 	for i, day := range days { // cron also accepts 7 for Sunday, but the library does not

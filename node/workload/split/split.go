@@ -34,7 +34,8 @@ func cutTable(p workload.Plan) (workload.Plan, []byte) {
 	network := *p.Network
 	table := fmt.Appendf(nil, `{"role":%s,"network":{"networks":%s,"services":%s}`,
 		encode(p.Role), encode(network.Networks), encode(network.Services))
-	network.Networks, network.Services = nil, nil
+	network.Networks = nil
+	network.Services = nil
 	p.Role = incomplete
 	p.Network = &network
 	return p, table

@@ -58,7 +58,9 @@ func (c Choices) Keeps(name string) bool { return closeness(c.Keep, name) > 0 }
 
 // Resolve divides conflicts by the user's decision.
 func (c Choices) Resolve(conflicts Tree) (overwrite, keep, undecided Tree) {
-	overwrite, keep, undecided = Tree{}, Tree{}, Tree{}
+	overwrite = Tree{}
+	keep = Tree{}
+	undecided = Tree{}
 	for name, e := range conflicts {
 		switch {
 		case closeness(c.Overwrite, name) > closeness(c.Keep, name):

@@ -59,7 +59,8 @@ func (s States) Plan() (changes []Change, conflicts Tree) {
 	return changes, conflicts
 }
 
-// replacesDir reports whether a directory goes with all its contents. One that is only removed stays unless it is empty.
+// replacesDir reports whether a directory goes with all its contents. One that is only removed stays unless it is
+// empty.
 func (c Change) replacesDir() bool { return c.Have.Sum == Dir && c.Want.Sum != "" }
 
 // changesKind reports whether Want may be a placeholder instead of an edit, such as a link to where the user has moved
