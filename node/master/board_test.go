@@ -178,8 +178,8 @@ func (b *board) heartbeat() workload.Heartbeat {
 	return workload.Heartbeat{Node: b.id, Usage: topology.Usage{At: b.c.wall.now(), Load1: 0.5}, AppliedRevision: b.hello.AppliedRevision}
 }
 
-// obey fetches plans until there is no newer one, and confirms.
-func (b *board) obey() {
+// applyPlans fetches plans until there is no newer one, and confirms.
+func (b *board) applyPlans() {
 	b.t.Helper()
 	for {
 		p := must[*workload.Plan](b.t)(b.c.NextPlan(b.t.Context(), b.connection, b.id, b.hello.AppliedRevision, ""))
@@ -216,7 +216,7 @@ func (c *cluster) ready(name string) *board {
 	b := c.join(name)
 	b.attach()
 	b.beat()
-	b.obey()
+	b.applyPlans()
 	b.sendReport()
 	c.waitStatus(b.id, topology.StatusReady)
 	runtest.Until(c.t, "the question whether the mesh reaches it", func() bool { return c.mesh.questions(b.id) != 0 })

@@ -7,10 +7,10 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestHeardAgoAfterClockStep: how long ago a node was heard does not depend on
+// How long ago a node was heard does not depend on
 // what the wall clock does meanwhile: a clock that is set back must not make an
 // old sign of life a fresh one for other masters.
-func TestHeardAgoAfterClockStep(t *testing.T) {
+func TestHeartbeatAgeIgnoresClockSteps(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -24,9 +24,9 @@ func TestHeardAgoAfterClockStep(t *testing.T) {
 	}
 }
 
-// TestHeldOfTheFuture: a backup that was made while a clock was ahead is replaced
+// A backup that was made while a clock was ahead is replaced
 // at once, not when that time has come.
-func TestHeldOfTheFuture(t *testing.T) {
+func TestBackupFromTheFutureIsReplaced(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestConditions(t *testing.T) {
+func TestLastingConditionsRaiseAlerts(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	well, lost := topology.Node{Status: topology.StatusReady}, topology.Node{Status: topology.StatusNotReady, Reasons: topology.Reasons{topology.ReasonUnreachable}}

@@ -58,12 +58,12 @@ func TestDamagedPlanIsRewritten(t *testing.T) {
 		return ok && p.Revision > before.Revision && p.Value.Node == b.id
 	})
 	b.attach()
-	b.obey()
+	b.applyPlans()
 }
 
-// TestNewerThanTheStore: a node that obeys a plan newer than any here, because
+// A node that runs a plan newer than any here, because
 // the store went back in time, is given what there is.
-func TestNewerThanTheStore(t *testing.T) {
+func TestNodeAheadOfTheStoreGetsTheStoredPlan(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

@@ -34,7 +34,7 @@ func newExclusivePair(t *testing.T) exclusivePair {
 		}
 		return ""
 	})
-	p.has.obey()
+	p.has.applyPlans()
 	return p
 }
 
@@ -88,9 +88,9 @@ func TestNodeLearnsOfReassignmentBeforeItsLease(t *testing.T) {
 	}
 }
 
-// TestExclusiveOnAnotherBoard: a board that is cut off from the masters runs its
+// A board that is cut off from the masters runs its
 // exclusive instances until its lease is over. So long no other has its place.
-func TestExclusiveOnAnotherBoard(t *testing.T) {
+func TestReplacementBoardWaitsForTheExclusiveLease(t *testing.T) {
 	t.Parallel()
 	p := newExclusivePair(t)
 	p.silence()
@@ -105,9 +105,9 @@ func TestExclusiveOnAnotherBoard(t *testing.T) {
 	moved.attach()
 }
 
-// TestExclusiveOfRemovedNode: it runs on until its lease is over, so the node stays in
+// It runs on until its lease is over, so the node stays in
 // the list until the scheduler has taken the instance from it.
-func TestExclusiveOfRemovedNode(t *testing.T) {
+func TestRemovedNodeIsListedUntilItsExclusiveMoves(t *testing.T) {
 	t.Parallel()
 	p := newExclusivePair(t)
 	must[topology.Node](t)(p.SignalNode(t.Context(), p.has.id, topology.SignalRemove, "admin"))
@@ -120,7 +120,7 @@ func TestExclusiveOfRemovedNode(t *testing.T) {
 	eventually(t, "the record goes", func() string { return p.node(p.has.id).ID })
 }
 
-// A node that need not have heard that its lease is shorter now
+// A node that may not know that its lease is shorter now
 // may go by the longer one, which lasts until it has surely ended.
 func TestShorterLeaseWaitsForTheLongerOne(t *testing.T) {
 	t.Parallel()
@@ -175,8 +175,8 @@ func TestIncompleteReportKeepsKnownInstances(t *testing.T) {
 	}
 }
 
-// At the shortest heartbeat, the connection of an unplugged node can outlast its lease. In a quiet cluster, only the end
-// of that session then wakes the scheduler.
+// At the shortest heartbeat, the connection of an unplugged node can outlast its lease. In a quiet cluster, only the
+// end of that session then wakes the scheduler.
 func TestExclusiveMovesIfTheSessionOutlastsTheLease(t *testing.T) {
 	runtest.Slow(t)
 	p := newExclusivePair(t)

@@ -30,7 +30,7 @@ func TestFailingAppIsNotShownAsRunning(t *testing.T) {
 					ID: i.ID, App: i.App, Service: i.Service, Slot: i.Slot, Revision: i.Revision, State: state, Failures: failures, HealthyWithin: new(topology.Duration),
 				})
 			}
-			b.obey()
+			b.applyPlans()
 			b.send(r)
 			if got := c.apps.Apps(); len(got) != 1 || got[0].Word() != word || c.alerts.Has(alertID(appDown, "shop")) != alerted {
 				return fmt.Sprintf("%+v", got)
@@ -44,13 +44,13 @@ func TestFailingAppIsNotShownAsRunning(t *testing.T) {
 	shows(workload.StateRunning, 0, "Running", false)
 }
 
-func TestUnheldAddresses(t *testing.T) {
+func TestUnheldAddressesRaiseAlerts(t *testing.T) {
 	got := unheldAddresses([]workload.ClusterAddress{
 		{Address: netip.MustParseAddr("192.0.2.1"), Holder: "one", Nodes: []string{"one"}},
 		{Address: netip.MustParseAddr("192.0.2.2"), Nodes: []string{"one"}},
 		{Address: netip.MustParseAddr("198.51.100.1")},
 	})
 	if len(got) != 2 || !strings.Contains(got[0].Hint, "one") || !strings.Contains(got[1].Message, "198.51.100.1: no node is in its subnet") {
-		t.Errorf("got %+v", got)
+		t.Errorf("conditions = %+v, want one naming node one, and one for an address outside all subnets", got)
 	}
 }

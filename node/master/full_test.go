@@ -9,9 +9,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestReportsOnAFullDisk: what a node's state depends on is written anyway,
+// What a node's state depends on is written anyway,
 // everything else waits for space, and no session ends over it.
-func TestReportsOnAFullDisk(t *testing.T) {
+func TestFullDiskDefersAllButUrgentReports(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -45,9 +45,9 @@ func TestReportsOnAFullDisk(t *testing.T) {
 	}
 }
 
-// TestNoLeaseOnAFullDisk: a heartbeat for which there is no lease is one still,
+// A heartbeat for which there is no lease is one still,
 // and a node that comes back with another version is attached.
-func TestNoLeaseOnAFullDisk(t *testing.T) {
+func TestHeartbeatCountsWithoutALeaseOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

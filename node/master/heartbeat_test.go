@@ -37,7 +37,7 @@ func TestHeartbeatsWriteNothing(t *testing.T) {
 		t.Errorf("20 heartbeats were %d writes", now-before)
 	}
 	if n := c.node(b.id); n.Usage.Load1 != 19 || n.LastHeartbeat == nil {
-		t.Errorf("the newest figures are not shown: %+v", n.Usage)
+		t.Errorf("the newest metrics are not shown: %+v", n.Usage)
 	}
 	if got := c.Counts().Heartbeats - counts.Heartbeats; got != 20 {
 		t.Errorf("%d heartbeats were counted", got)
@@ -85,14 +85,14 @@ func TestOnlyChangesAreWritten(t *testing.T) {
 	})
 }
 
-func TestNodeConditions(t *testing.T) {
+func TestReportedConditionsChangeTheNodeState(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
 	b.sendReport(topology.ReasonPodmanDown, topology.ReasonDiskPressure)
 	c.waitStatus(b.id, topology.StatusNotReady, topology.ReasonPodmanDown, topology.ReasonDiskPressure)
 	if n := c.node(b.id); n.LastHeartbeat == nil || n.StatusSince.IsZero() {
-		t.Errorf("the change took no figures along: %+v", n)
+		t.Errorf("the change was stored without metrics: %+v", n)
 	}
 	b.sendReport(topology.ReasonDiskPressure)
 	c.waitStatus(b.id, topology.StatusNotReady, topology.ReasonDiskPressure)
@@ -108,7 +108,7 @@ func TestNodeConditions(t *testing.T) {
 	}
 }
 
-func TestReportRefused(t *testing.T) {
+func TestInvalidReportIsRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -151,9 +151,9 @@ func TestReportedAlertsArePublished(t *testing.T) {
 	}
 }
 
-// TestMissedHeartbeats is the slow, certain path: three heartbeats do not
-// come, although the session stands and the mesh is content.
-func TestMissedHeartbeats(t *testing.T) {
+// TestThreeMissedHeartbeatsMakeANodeNotReady is the slow, certain path: three heartbeats do not
+// come, although the session is open and gossip reports no problem.
+func TestThreeMissedHeartbeatsMakeANodeNotReady(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, quick)
 	b := c.ready("kitchen")
@@ -222,7 +222,7 @@ func TestLeaseFollowsTheInterval(t *testing.T) {
 		}
 		return ""
 	})
-	b.obey()
+	b.applyPlans()
 	b.beat()
 	if r, ok := c.leases.Get(b.id); !ok || r.Value.TTL != 181 || r.Value.Master != c.self {
 		t.Errorf("lease %+v", r.Value)
@@ -262,7 +262,7 @@ func TestClockSkewIsAnAlert(t *testing.T) {
 		before := c.revision()
 		skewed(d + time.Second)
 		if c.revision() != before {
-			t.Error("an alert that stands is written again")
+			t.Error("an active alert is written again")
 		}
 		skewed(0)
 		eventually(t, "the alert goes", func() string {

@@ -46,7 +46,7 @@ func TestCertificateAloneIsNotEnough(t *testing.T) {
 	}
 	b.attach()
 	b.beat()
-	b.obey()
+	b.applyPlans()
 	b.sendReport()
 	c.waitStatus(b.id, topology.StatusReady)
 	for call, err := range b.calls("10.0.0.66:4711") {
@@ -65,9 +65,9 @@ func TestCertificateAloneIsNotEnough(t *testing.T) {
 	})
 }
 
-// TestCardInAnotherBoard: a node is its key. It goes on on another board as soon as its
+// A node is its key. It continues on another board as soon as its
 // old one is off, also at the same address, where it answers itself.
-func TestCardInAnotherBoard(t *testing.T) {
+func TestNodeContinuesOnAnotherBoard(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	old := c.ready("kitchen")
@@ -90,15 +90,15 @@ func TestCardInAnotherBoard(t *testing.T) {
 	spare.cardIn("third", "10.0.0.9").attach()
 }
 
-// TestCardOfTheOnlyMaster: it goes on at once, with its exclusive instances.
-func TestCardOfTheOnlyMaster(t *testing.T) {
+// It continues at once, with its exclusive instances.
+func TestOnlyMasterContinuesOnAnotherBoardAtOnce(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := newBoard(t, c, "main")
 	b.id, b.hello.Node, b.hello.IP = c.self, c.self, "10.0.0.1"
 	b.attach()
 	b.beat()
-	b.obey()
+	b.applyPlans()
 	b.sendReport()
 	c.waitStatus(b.id, topology.StatusReady)
 	c.deployExclusive()
@@ -240,7 +240,7 @@ func TestRegisterWaitsNoLongerThanItsCaller(t *testing.T) {
 	}
 }
 
-// TestTroubleIsNoRemoval: a node that hears that it was removed leaves for
+// TestTroubleIsNoRemoval: a node that learns that it was removed leaves for
 // good, so only a revocation says that.
 func TestTroubleIsNoRemoval(t *testing.T) {
 	t.Parallel()

@@ -66,7 +66,7 @@ func (b *board) rings() []workload.Keyring {
 	return slices.Clone(b.keyrings)
 }
 
-func TestKeyringAfterRemoval(t *testing.T) {
+func TestRemovalRotatesTheGossipKey(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	first := c.keyring().Keys[0]
@@ -82,10 +82,10 @@ func TestKeyringAfterRemoval(t *testing.T) {
 		return ""
 	})
 	last := c.keyring().Keys[0]
-	eventually(t, "the node that stays hears of it", func() string {
+	eventually(t, "the remaining node receives the keys", func() string {
 		rings := stays.rings()
 		if n := len(rings); n == 0 || len(rings[n-1].Keys) != 1 || !bytes.Equal(rings[n-1].Keys[0], last) {
-			return fmt.Sprintf("it heard of %d rings", n)
+			return fmt.Sprintf("it received %d rings", n)
 		}
 		return ""
 	})
@@ -121,7 +121,7 @@ func TestRemovedSlowNodeGetsNoNewKey(t *testing.T) {
 	select {
 	case <-goes.ended:
 	case <-time.After(patience):
-		t.Fatal("its session goes on")
+		t.Fatal("its session is still open")
 	}
 	for _, r := range goes.rings() {
 		if slices.ContainsFunc(r.Keys, func(key []byte) bool { return !isOld(key) }) {
@@ -130,9 +130,9 @@ func TestRemovedSlowNodeGetsNoNewKey(t *testing.T) {
 	}
 }
 
-// TestKeyringResumes: a master that stopped in the middle goes on, and a
+// A master that stopped in the middle resumes, and a
 // request that was never let in changes no key.
-func TestKeyringResumes(t *testing.T) {
+func TestInterruptedKeyRotationResumes(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, manual)
 	first := c.keyring().Keys[0]

@@ -86,7 +86,7 @@ func TestPlanFromAnotherMasterIsNotOverwritten(t *testing.T) {
 		return nil
 	}))
 	b.await("the new plan", func(n workload.Notice) bool { return n.PlanRevision > older })
-	b.obey()
+	b.applyPlans()
 	newer := b.hello.AppliedRevision
 	if p, _ := late.plans.Get(b.id); p.Revision != older {
 		t.Fatalf("its mirror has plan %d, not %d", p.Revision, older)

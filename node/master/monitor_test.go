@@ -18,7 +18,7 @@ func (c *cluster) waitHeard(event string) {
 	runtest.Until(c.t, "the event "+event, func() bool { return c.watchers.heard(event) })
 }
 
-// degraded reports whether the alert of a bad link stands.
+// degraded reports whether the alert of a bad link is active.
 func (c *cluster) degraded() bool {
 	for _, a := range c.Alerts() {
 		if a.Kind == "DegradedLink" {
@@ -87,7 +87,7 @@ func TestNodeWithABlockedMeshPortStaysReady(t *testing.T) {
 	}
 }
 
-// alerted waits until the alert of a bad link stands, or is gone.
+// alerted waits until the alert of a bad link is active, or is gone.
 func (c *cluster) alerted(want bool) {
 	c.t.Helper()
 	eventually(c.t, "the alert of a bad link", func() string {
@@ -173,9 +173,9 @@ func TestReachableAgainBeforeTheAgentAttaches(t *testing.T) {
 	c.waitStatus(b.id, topology.StatusReady)
 }
 
-// TestFrozenAndThenDead: what was known of it does not keep it from coming
+// What was known of it does not keep it from coming
 // back.
-func TestFrozenAndThenDead(t *testing.T) {
+func TestNodeReturnsAfterFreezingAndDying(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

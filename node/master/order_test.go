@@ -13,9 +13,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestConditionsBesideThePlan: a node that confirms its plan and reports a
+// A node that confirms its plan and reports a
 // condition at the same moment does not stay Ready.
-func TestConditionsBesideThePlan(t *testing.T) {
+func TestConditionReportedWithAConfirmationCounts(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	for i := range 12 {
@@ -36,9 +36,9 @@ func TestConditionsBesideThePlan(t *testing.T) {
 	}
 }
 
-// TestRemovedWhileItAttaches: the removal falls into the question to its
+// The removal falls into the question to its
 // former session.
-func TestRemovedWhileItAttaches(t *testing.T) {
+func TestNodeRemovedWhileAttachingIsRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestOutages(t *testing.T) {
+func TestServiceOutagesRaiseAlerts(t *testing.T) {
 	type instances = []workload.InstanceStatus
 	on := func(node string, state workload.InstanceState, failures int) workload.InstanceStatus {
 		return workload.InstanceStatus{App: "iot", Service: "db", Node: node, State: state, Failures: failures}
@@ -39,7 +39,7 @@ func TestOutages(t *testing.T) {
 	}
 }
 
-func TestRestartLoop(t *testing.T) {
+func TestRestartLoopRaisesAnAlert(t *testing.T) {
 	var history restartHistory
 	var standing map[string]workload.Alert
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -84,7 +84,7 @@ func TestRestartLoop(t *testing.T) {
 	history = nil
 	look(0)
 	if next := look(9 * time.Minute); next != time.Minute {
-		t.Errorf("the next look is after %v", next)
+		t.Errorf("the next check is after %v", next)
 	}
 	expect("under a new leader", message)
 	look(time.Minute)

@@ -73,9 +73,9 @@ func (c *cluster) tight(id string, every time.Duration) {
 	}
 }
 
-// TestReportsAboveThePace wait, the newest one only, and are written when the
+// Reports above the rate limit wait, the newest one only, and are written when the
 // pace allows; a crash loop is not a put for each restart.
-func TestReportsAboveThePace(t *testing.T) {
+func TestReportsAreRateLimited(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -113,8 +113,8 @@ func TestReportsAboveThePace(t *testing.T) {
 	b.detach()
 }
 
-// TestAttachesAboveThePace wait: alternating addresses are not a put each.
-func TestAttachesAboveThePace(t *testing.T) {
+// Attaches above the rate limit wait: alternating addresses are not a put each.
+func TestAttachesAreRateLimited(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -136,9 +136,9 @@ func TestAttachesAboveThePace(t *testing.T) {
 	}
 }
 
-// TestAlertsAboveThePace are not written, and the alert of a link comes ten
+// Alerts above the rate limit are not written, and the alert of a link comes ten
 // times and then once in ten minutes.
-func TestAlertsAboveThePace(t *testing.T) {
+func TestAlertsAreRateLimited(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

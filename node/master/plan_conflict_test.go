@@ -40,7 +40,7 @@ func (b *board) relabel(value string) int64 {
 	return now
 }
 
-// A node that obeys what the masters have lost is shown, with the
+// A node that runs a plan that the masters have lost is shown, with the
 // difference, until an administrator chooses for that very plan.
 func TestContestedPlanWaitsForAnAdministrator(t *testing.T) {
 	t.Parallel()
@@ -91,7 +91,7 @@ func TestContestedPlanWaitsForAnAdministrator(t *testing.T) {
 		}
 		return ""
 	})
-	b.obey()
+	b.applyPlans()
 	b.beat()
 	eventually(t, "the alert's end", alert)
 	if _, err := c.AcceptPlan(t.Context(), b.id, own); !errors.Is(err, topology.ErrTransition) {
@@ -177,7 +177,7 @@ func TestStrangerWithACertificateIsReported(t *testing.T) {
 	stranger := newBoard(t, c, "stranger")
 	c.began(c.wall.now(), 1, 2)
 	if err := stranger.refused(); !errors.Is(err, topology.ErrUnknownNode) {
-		t.Errorf("it hears %v", err)
+		t.Errorf("the node got the error %v", err)
 	}
 	id := alertID(unknownNode, stranger.id)
 	eventually(t, "the alert", func() string {
@@ -188,7 +188,7 @@ func TestStrangerWithACertificateIsReported(t *testing.T) {
 	})
 	before := c.revision()
 	if err := stranger.refused(); !errors.Is(err, topology.ErrUnknownNode) || c.revision() != before {
-		t.Errorf("the next attempt hears %v, and the revision is %d after %d", err, c.revision(), before)
+		t.Errorf("the next attempt returns %v, and the revision is %d after %d", err, c.revision(), before)
 	}
 	if err := c.AcknowledgeAlert(t.Context(), id); err != nil {
 		t.Error(err)

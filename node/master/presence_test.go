@@ -7,7 +7,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestExpected(t *testing.T) {
+func TestJoiningOrRestartingNodeIsExpected(t *testing.T) {
 	now := time.Now()
 	lost := func(role topology.Role, ago time.Duration) topology.Node {
 		return topology.Node{Role: role, Status: topology.StatusNotReady, Reasons: topology.Reasons{topology.ReasonUnreachable}, StatusSince: now.Add(-ago)}
@@ -26,7 +26,7 @@ func TestExpected(t *testing.T) {
 		"lost after its promotion": {lost(topology.RoleMaster, time.Minute), false},
 	} {
 		if got := Expected(tt.node, now); got != tt.want {
-			t.Errorf("%s: got %v", name, got)
+			t.Errorf("%s: Expected = %v, want %v", name, got, tt.want)
 		}
 	}
 }

@@ -10,9 +10,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestStartWithoutQuorum: a master that starts while the others are away knows its
+// A master that starts while the others are away knows its
 // cluster anyway, instead of ending.
-func TestStartWithoutQuorum(t *testing.T) {
+func TestMasterStartsWithoutQuorum(t *testing.T) {
 	g := storetest.Cluster(t, 3)
 	c := &cluster{t: t, wall: &wall{}, mesh: &mesh{}, watchers: &watchers{last: map[string]any{}}, store: g.Member(0), self: "n-main"}
 	o := c.options(nil)

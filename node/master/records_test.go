@@ -45,7 +45,7 @@ func TestInterruptedFirstStartCanBeRepeated(t *testing.T) {
 	}
 }
 
-func TestAuthenticate(t *testing.T) {
+func TestOnlyValidTokensAuthenticate(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	p := must[auth.Principal](t)(c.Authenticate(t.Context(), c.admin.Reveal()))
@@ -66,7 +66,7 @@ func TestAuthenticate(t *testing.T) {
 	}
 }
 
-func TestTokens(t *testing.T) {
+func TestTokensAreListedExpiredAndDeleted(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	c.token(auth.JoinOptions{TTL: time.Minute, Description: "short"})
@@ -109,7 +109,7 @@ func TestTokens(t *testing.T) {
 	})
 }
 
-func TestPutTopology(t *testing.T) {
+func TestPutTopologyRefusesAnOldRevision(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	first := c.Topology()
@@ -131,7 +131,7 @@ func TestPutTopology(t *testing.T) {
 	}
 }
 
-// An alert that stands is one record, whoever raises it how often.
+// An active alert is one record, however often it is raised.
 func TestRepeatedAlertIsOneRecord(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -181,9 +181,9 @@ func TestRepeatedAlertIsOneRecord(t *testing.T) {
 	})
 }
 
-// TestAlertOfAReplacedMaster: no alert is left of a master whose place another one has taken
+// No alert is left of a master whose place another one has taken
 // after a restore, and one of a node without a record can be acknowledged.
-func TestAlertOfAReplacedMaster(t *testing.T) {
+func TestReplacedMasterLeavesNoAlert(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -212,9 +212,9 @@ func TestAlertOfAReplacedMaster(t *testing.T) {
 	}
 }
 
-// TestDataOfAReplacedMaster: what apps had on a master whose place another one has taken after
+// What apps had on a master whose place another one has taken after
 // a restore is not replaced by an empty volume elsewhere.
-func TestDataOfAReplacedMaster(t *testing.T) {
+func TestDataOfAReplacedMasterIsNotRecreatedEmpty(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

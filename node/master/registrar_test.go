@@ -27,7 +27,7 @@ func leaf(t testing.TB, chain []byte) *x509.Certificate {
 	return must[*x509.Certificate](t)(x509.ParseCertificate(block.Bytes))
 }
 
-func TestRegister(t *testing.T) {
+func TestRegisterAdmitsANode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := newBoard(t, c, "kitchen")
@@ -120,7 +120,7 @@ func TestMasterJoinsAgain(t *testing.T) {
 	}
 }
 
-func TestRegisterRefuses(t *testing.T) {
+func TestInvalidRegistrationIsRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	c.join("taken")
@@ -188,7 +188,7 @@ func TestRegisterRefuses(t *testing.T) {
 
 func manual(c *topology.ClusterTopology) { c.Config.Approval = topology.ApprovalManual }
 
-func TestApproval(t *testing.T) {
+func TestPendingNodeJoinsOnlyAfterApproval(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, manual)
 	b := newBoard(t, c, "kitchen")
@@ -226,7 +226,7 @@ func TestApproval(t *testing.T) {
 	}
 }
 
-func TestPendingExpires(t *testing.T) {
+func TestPendingNodeExpires(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, manual)
 	b := newBoard(t, c, "kitchen")
@@ -238,7 +238,7 @@ func TestPendingExpires(t *testing.T) {
 	}
 }
 
-func TestRenew(t *testing.T) {
+func TestRenewalNeedsTheNodesOwnKey(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b, other := c.join("kitchen"), newBoard(t, c, "other")

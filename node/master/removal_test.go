@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestRemove(t *testing.T) {
+func TestRemovedNodeIsNotifiedAndRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -29,7 +29,7 @@ func TestRemove(t *testing.T) {
 	}
 	b.detach() // it lets go
 	eventually(t, "the record goes", func() string { return c.node(b.id).ID })
-	eventually(t, "plan and report go", func() string { // each is heard of by itself
+	eventually(t, "plan and report go", func() string { // each is mirrored separately
 		if _, ok := c.plans.Get(b.id); ok || len(c.Containers(b.id)) != 0 {
 			return "they stay"
 		}
@@ -50,7 +50,7 @@ func TestRemove(t *testing.T) {
 	c.join("kitchen")
 }
 
-func TestRemoveWithoutSession(t *testing.T) {
+func TestNodeWithoutASessionIsRemoved(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.join("kitchen")
@@ -75,7 +75,7 @@ func TestRemovalCompletesAfterTheGracePeriod(t *testing.T) {
 	}
 }
 
-func TestLeave(t *testing.T) {
+func TestSubCanLeaveButTheOnlyMasterCannot(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

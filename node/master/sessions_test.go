@@ -14,7 +14,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestJoinToReady(t *testing.T) {
+func TestNewNodeIsReadyOnceItAppliesItsPlan(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.join("kitchen")
@@ -22,9 +22,9 @@ func TestJoinToReady(t *testing.T) {
 	b.sendReport()
 	b.beat()
 	if n := c.node(b.id); n.Status != topology.StatusInitializing {
-		t.Fatalf("it is %s before it has obeyed its plan", n.Status)
+		t.Fatalf("it is %s before it has applied its plan", n.Status)
 	}
-	b.obey()
+	b.applyPlans()
 	c.waitStatus(b.id, topology.StatusReady)
 	n := c.node(b.id)
 	if n.AppliedRevision != n.PlanRevision || n.PlanRevision == 0 || n.LastHeartbeat == nil || n.Usage == nil || n.Usage.Load1 != 0.5 {
@@ -43,13 +43,13 @@ func TestJoinToReady(t *testing.T) {
 	})
 }
 
-func TestNotFitAtFirst(t *testing.T) {
+func TestNewNodeIsNotReadyUntilPodmanIsUp(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.join("kitchen")
 	b.attach()
 	b.beat()
-	b.obey()
+	b.applyPlans()
 	b.sendReport(topology.ReasonPodmanDown)
 	c.waitStatus(b.id, topology.StatusNotReady, topology.ReasonPodmanDown)
 	b.sendReport()
@@ -72,7 +72,7 @@ func TestLateNodeRecoversOnlyOnceConfigured(t *testing.T) {
 	if n := c.node(b.id); n.Status != topology.StatusNotReady {
 		t.Errorf("it is %s and has no plan", n.Status)
 	}
-	b.obey()
+	b.applyPlans()
 	c.waitStatus(b.id, topology.StatusReady)
 	b.sendReport(topology.ReasonReadinessFailed)
 	c.waitStatus(b.id, topology.StatusNotReady, topology.ReasonReadinessFailed)
@@ -106,12 +106,12 @@ func TestPlanReachesTheNode(t *testing.T) {
 		t.Error("it counts as applied before it was confirmed")
 	}
 	if again := must[*workload.Plan](t)(c.NextPlan(t.Context(), b.connection, b.id, before, "disk full")); again == nil {
-		t.Error("a plan that could not be obeyed is not offered again")
+		t.Error("a plan that could not be applied is not offered again")
 	}
 	if got := c.node(b.id); got.ApplyError != "disk full" {
-		t.Errorf("why it could not be obeyed is lost: %+v", got)
+		t.Errorf("why it could not be applied is lost: %+v", got)
 	}
-	b.obey()
+	b.applyPlans()
 	if got := c.node(b.id); got.AppliedRevision != p.Revision || got.ApplyError != "" {
 		t.Errorf("the confirmation is lost: %+v", got)
 	}
@@ -156,9 +156,9 @@ func TestAttachBringsTheRecordUpToDate(t *testing.T) {
 	}
 }
 
-// TestNewerSessionOfTheSameRun takes the place of the older one: the node has
+// The newer session takes the place of the older one: the node has
 // changed its network.
-func TestNewerSessionOfTheSameRun(t *testing.T) {
+func TestNewerSessionOfTheSameRunReplacesTheOlder(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -182,7 +182,7 @@ func TestNewerSessionOfTheSameRun(t *testing.T) {
 	}
 }
 
-func TestStolenIdentity(t *testing.T) {
+func TestStolenIdentityIsRefusedAndReported(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -222,9 +222,9 @@ func TestStolenIdentity(t *testing.T) {
 	}
 }
 
-// TestSameBoardAfterAPowerCut: the session that it left behind answers no
+// The session that it left behind answers no
 // more, so the new one takes its place.
-func TestSameBoardAfterAPowerCut(t *testing.T) {
+func TestBoardReplacesItsSessionAfterAPowerCut(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -264,7 +264,7 @@ func TestStrangersAreRefused(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
-func TestContainerStats(t *testing.T) {
+func TestContainerStatsComeFromTheNode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

@@ -19,7 +19,7 @@ func newCurrentCluster(t *testing.T) *cluster {
 	return c
 }
 
-func TestTokenForOneUse(t *testing.T) {
+func TestSingleUseTokenAdmitsOneNode(t *testing.T) {
 	t.Parallel()
 	c := newCurrentCluster(t)
 	c.join("taken")
@@ -50,7 +50,7 @@ func TestTokenForOneUse(t *testing.T) {
 	}
 }
 
-func TestTokenForOneMaster(t *testing.T) {
+func TestSingleUseTokenPromotesOneMaster(t *testing.T) {
 	t.Parallel()
 	c := newCurrentCluster(t)
 	token := c.token(auth.JoinOptions{Once: true, Role: topology.RoleMaster})
@@ -72,7 +72,7 @@ func TestTokenForOneMaster(t *testing.T) {
 	}
 }
 
-func TestLimitsNeedNewMasters(t *testing.T) {
+func TestTokenLimitsNeedUpgradedMasters(t *testing.T) {
 	t.Parallel()
 	c := newCurrentCluster(t)
 	b := newBoard(t, c, "old")
@@ -84,7 +84,7 @@ func TestLimitsNeedNewMasters(t *testing.T) {
 		c.CreateToken(t.Context(), auth.JoinRecord{ID: "b", ExpectedOnly: true}),
 	} {
 		if !errors.Is(err, topology.ErrOutdated) || !strings.Contains(err.Error(), "piccolo on old is") {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrOutdated naming the node old", err)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestHelloRefused(t *testing.T) {
+func TestInvalidHelloIsRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.join("kitchen")

@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestOrderOfHolders(t *testing.T) {
+func TestHoldersAreOrderedByPreference(t *testing.T) {
 	t.Parallel()
 	for _, x := range []struct {
 		name    string
@@ -28,7 +28,7 @@ func TestOrderOfHolders(t *testing.T) {
 	}
 }
 
-func TestFollowedService(t *testing.T) {
+func TestAddressFollowsItsService(t *testing.T) {
 	t.Parallel()
 	web := workload.Instance{ID: "web", App: "shop", Service: "web"}
 	hole := workload.Instance{ID: "hole", App: "dns", Service: "hole", Spec: publishes(53)}
@@ -49,7 +49,7 @@ func TestFollowedService(t *testing.T) {
 	}
 }
 
-func TestRouteDNS(t *testing.T) {
+func TestDNSIsRoutedAtSharedAddresses(t *testing.T) {
 	t.Parallel()
 	n := workload.ClusterNetwork{
 		Services: []workload.NetworkService{{App: "dns", Name: "a"}, {App: "dns", Name: "b"}, {App: "dns", Name: "c"}},

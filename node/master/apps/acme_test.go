@@ -73,9 +73,9 @@ func pebble(t *testing.T, port int, resolver string) *httptest.Server {
 	return server
 }
 
-// TestACME: hosts get certificates of the directory that the cluster's configuration names, and prove by any board that
+// Hosts get certificates of the directory that the cluster's configuration names, and prove by any board that
 // they lead here.
-func TestACME(t *testing.T) {
+func TestHostsGetCertificatesFromTheACMEDirectory(t *testing.T) {
 	var c *cluster
 	board := web.New(web.Options{Logger: slog.New(slog.DiscardHandler)})
 	var forwarded atomic.Bool

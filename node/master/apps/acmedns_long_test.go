@@ -36,7 +36,7 @@ zone:
     acl: acme
 `
 
-func TestACMEWithKnot(t *testing.T) {
+func TestDNSChallengeSucceedsWithKnot(t *testing.T) {
 	key, err := exec.Command("keymgr", "-t", "piccolo").Output()
 	if err != nil {
 		t.Fatalf("keymgr: %v; run scripts/deps dns", err)

@@ -96,8 +96,8 @@ func askDNS(server, name string, kind uint16) (*dns.Msg, error) {
 	return answer, err
 }
 
-// TestACMEWithCloudflare uses a mock of the API, whose name server gets each record late.
-func TestACMEWithCloudflare(t *testing.T) {
+// TestDNSChallengeSucceedsWithCloudflare uses a mock of the API, whose name server gets each record late.
+func TestDNSChallengeSucceedsWithCloudflare(t *testing.T) {
 	type record struct{ ID, Name, Content, Comment string }
 	var records, asked sync.Map
 	api := http.NewServeMux()

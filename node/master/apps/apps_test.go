@@ -21,9 +21,9 @@ func shop(image string) workload.App {
 	}}}
 }
 
-// TestRevisions: what asks for the same makes none, old ones go, the good one
+// What asks for the same makes none, old ones go, the good one
 // stays.
-func TestRevisions(t *testing.T) {
+func TestOnlyChangesCreateRevisionsAndOldOnesArePruned(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	put := func(image string) (workload.App, bool) {
@@ -60,8 +60,8 @@ func TestRevisions(t *testing.T) {
 	}
 }
 
-// TestRemovalIsTold: no node has a word to say of an app that was on none.
-func TestRemovalIsTold(t *testing.T) {
+// No node has a word to say of an app that was on none.
+func TestRemovalIsPublished(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	app := shop("a:1")
@@ -74,9 +74,9 @@ func TestRemovalIsTold(t *testing.T) {
 	}
 }
 
-// TestReviseAgainstADeployment: what is deployed while a new revision is being made stays,
+// What is deployed while a new revision is being made stays,
 // and so does the content of images.
-func TestReviseAgainstADeployment(t *testing.T) {
+func TestReviseKeepsAConcurrentDeploy(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	c.mustPutApp(shop("a:1"))
@@ -97,9 +97,9 @@ func TestReviseAgainstADeployment(t *testing.T) {
 	}
 }
 
-// TestFiles: a service is given a secret's new content, only nodes that run it
+// A service is given a secret's new content, only nodes that run it
 // get it, and it cannot be removed meanwhile.
-func TestFiles(t *testing.T) {
+func TestSecretReachesOnlyTheNodesThatUseIt(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	app := shop("a:1")
@@ -136,9 +136,9 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// TestFilesOfAnApp: each content that comes with an app is a file of its own, which
+// Each content that comes with an app is a file of its own, which
 // is there as long as a revision has it.
-func TestFilesOfAnApp(t *testing.T) {
+func TestAppFileLastsAsLongAsItsRevisions(t *testing.T) {
 	runtest.Slow(t)
 	c := newCluster(t)
 	bring := func(content string) (workload.File, bool) {
@@ -205,9 +205,9 @@ func TestFilesOfAnApp(t *testing.T) {
 	}
 }
 
-// TestAfterAFailure: the same file again is another try, and an edit may take up
+// The same file again is another try, and an edit may take up
 // the revision that came back.
-func TestAfterAFailure(t *testing.T) {
+func TestRedeployRetriesAFailedUpdate(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, false)
 	using := func(image string) workload.App {
@@ -235,7 +235,7 @@ func TestAfterAFailure(t *testing.T) {
 	app = again
 	fail()
 	if a, err := c.currentRevision("shop"); err != nil || a.Revision != 1 {
-		t.Errorf("revision %d stands, %v", a.Revision, err)
+		t.Errorf("current revision = %d, %v; want 1", a.Revision, err)
 	}
 	before, _, err := c.App("shop")
 	runtest.OK(t, err)
@@ -259,8 +259,8 @@ func TestAfterAFailure(t *testing.T) {
 	}
 }
 
-// TestAfterAFailedRestart: what is deployed next does not ask for that restart again.
-func TestAfterAFailedRestart(t *testing.T) {
+// What is deployed next does not ask for that restart again.
+func TestDeployDoesNotRepeatAFailedRestart(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, false)
 	put := func(image string) workload.AppRecord {

@@ -37,7 +37,7 @@ func (c *cluster) setStopped(name string, stopped bool) error {
 	return err
 }
 
-func TestInstanceLimits(t *testing.T) {
+func TestInstancesAboveTheLimitsAreRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	runtest.OK(t, errors.Join(c.deploy(sized("a", 2, 500, 0)), c.deploy(sized("b", 1, 10, 90<<10)), c.deploy(sized("c", 1, 900, 0)), c.setStopped("c", true)))
@@ -64,7 +64,7 @@ func TestInstanceLimits(t *testing.T) {
 	}
 }
 
-func TestAliasLimit(t *testing.T) {
+func TestAliasLimitCountsAllApps(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
 	c.newNodes()
@@ -82,8 +82,8 @@ func TestAliasLimit(t *testing.T) {
 	}
 }
 
-// TestStoredAboveTheLimits: such an app is planned, and can do everything but grow.
-func TestStoredAboveTheLimits(t *testing.T) {
+// Such an app is planned, and can do everything but grow.
+func TestAppAboveTheLimitsRunsButCannotGrow(t *testing.T) {
 	runtest.Slow(t)
 	c := newCluster(t)
 	board := c.ready("board")
@@ -107,8 +107,8 @@ func TestStoredAboveTheLimits(t *testing.T) {
 	}
 }
 
-// TestShareOfFiles: a limited user's app makes room in its own history, and cannot take the other apps' room.
-func TestShareOfFiles(t *testing.T) {
+// A limited user's app makes room in its own history, and cannot take the other apps' room.
+func TestLimitedUserStaysWithinTheFileQuota(t *testing.T) {
 	runtest.Slow(t)
 	c := newCluster(t)
 	bring := func(app string, n int, limited bool) (workload.File, error) {

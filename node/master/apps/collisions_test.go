@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestNamesOfOtherApps(t *testing.T) {
+func TestNamesOfOtherAppsAreRefused(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
 	c.newNodes()

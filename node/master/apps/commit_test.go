@@ -15,9 +15,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestPlansBeyondOneTransaction checks that plans are written even if together they exceed a transaction, and that the
-// node that loses an exclusive instance is in the first transaction.
-func TestPlansBeyondOneTransaction(t *testing.T) {
+// TestLargePlansAreSplitIntoTransactions checks that plans are written even if together they exceed a transaction, and
+// that the node that loses an exclusive instance is in the first transaction.
+func TestLargePlansAreSplitIntoTransactions(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, false)
 	runtest.Run(t, "a term without a scheduler", func(ctx context.Context) error {
@@ -47,9 +47,9 @@ func TestPlansBeyondOneTransaction(t *testing.T) {
 	}
 }
 
-// TestExclusiveBesideLeftover checks that an exclusive instance leaves a lost node that was still stopping another
-// container. Both facts ask for a check of the node's lease.
-func TestExclusiveBesideLeftover(t *testing.T) {
+// TestExclusiveLeavesALostNodeWithALeftover checks that an exclusive instance leaves a lost node that was still
+// stopping another container. Both facts ask for a check of the node's lease.
+func TestExclusiveLeavesALostNodeWithALeftover(t *testing.T) {
 	t.Parallel()
 	p := newExclusivePair(t)
 	o := p.leading()

@@ -96,9 +96,9 @@ func (p exclusivePair) decide(s *scheduler) []planChange {
 	return changes
 }
 
-// TestExclusiveReturns: a node that returns while its instance is being reassigned keeps it.
+// A node that returns while its instance is being reassigned keeps it.
 // A node that returns later is notified first.
-func TestExclusiveReturns(t *testing.T) {
+func TestReturningNodeKeepsItsExclusiveInstance(t *testing.T) {
 	t.Parallel()
 	p := newExclusivePair(t)
 	o := p.leading()
@@ -123,9 +123,9 @@ func TestExclusiveReturns(t *testing.T) {
 	}
 }
 
-// TestReleased: the time counts from the end of the newest lease that this master
+// The time counts from the end of the newest lease that this master
 // knows of, and is longer where it knows of none.
-func TestReleased(t *testing.T) {
+func TestReleaseCountsFromTheNewestLease(t *testing.T) {
 	t.Parallel()
 	p := newExclusivePair(t)
 	n := p.has
@@ -162,9 +162,9 @@ func TestReleased(t *testing.T) {
 	}
 }
 
-// TestExclusiveOfRemovedNode: the instance may run until its lease expires, so no other node
+// The instance may run until its lease expires, so no other node
 // gets it earlier.
-func TestExclusiveOfRemovedNode(t *testing.T) {
+func TestExclusiveWaitsForARemovedNodesLease(t *testing.T) {
 	t.Parallel()
 	p := newExclusivePair(t)
 	p.change(p.has.ID, func(n *topology.Node) { n.Status = topology.StatusTerminating })

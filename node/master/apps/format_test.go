@@ -10,9 +10,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestOlderNodes: what a master, or a node that has to run it, does not know is refused
+// What a master, or a node that has to run it, does not know is refused
 // on every way to an app, and the boards are named.
-func TestOlderNodes(t *testing.T) {
+func TestAppThatOlderNodesCannotRunIsRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	board := c.ready("board")
@@ -54,9 +54,9 @@ func TestOlderNodes(t *testing.T) {
 	}
 }
 
-// TestOlderMaster: a node that knows neither removed nodes' data nor former names is no master
+// A node that knows neither removed nodes' data nor former names is no master
 // as long as there are any.
-func TestOlderMaster(t *testing.T) {
+func TestOlderNodeCannotBeMasterOfNewerData(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	board := c.ready("board")
@@ -79,9 +79,9 @@ func TestOlderMaster(t *testing.T) {
 	is("with data on a removed node", true)
 }
 
-// TestTmpfsOptionsWithOlderNodes: the first release left these options out, and so does a
+// The first release left these options out, and so does a
 // cluster that has such a node yet. They are back with the next deployment.
-func TestTmpfsOptionsWithOlderNodes(t *testing.T) {
+func TestTmpfsOptionsAreDroppedForOlderNodes(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	board := c.ready("board")

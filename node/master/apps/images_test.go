@@ -34,9 +34,9 @@ func appOf(name, ref string) workload.App {
 	}}}
 }
 
-// TestImages: the newest content of a name is what it means, and a revision keeps
+// The newest content of a name is what it means, and a revision keeps
 // the one that it was deployed with.
-func TestImages(t *testing.T) {
+func TestRevisionKeepsTheImageItWasDeployedWith(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	first, second := image("app:1", "a"), image("app:1", "b")
@@ -84,9 +84,9 @@ func TestImages(t *testing.T) {
 	}
 }
 
-// TestUnusedImages: an image that no revision uses goes where no leader stands for a week
+// An image that no revision uses is removed if no leader lasts for a week
 // too, but not within a week of its push, nor of the removal of its app.
-func TestUnusedImages(t *testing.T) {
+func TestUnusedImageIsRemovedAfterAWeek(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	o, now := c.leading(), time.Now()
@@ -100,7 +100,7 @@ func TestUnusedImages(t *testing.T) {
 			left = append(left, i.Ref)
 		}
 		if !slices.Equal(left, want) || again.Round(time.Minute) != next {
-			t.Errorf("after %s there are %v, and the next look is in %s; want %v, %s", after, left, again, want, next)
+			t.Errorf("after %s there are %v, and the next check is in %s; want %v, %s", after, left, again, want, next)
 		}
 	}
 	for ref, digit := range map[string]string{"old:1": "a", "shop:1": "b"} {
@@ -117,9 +117,9 @@ func TestUnusedImages(t *testing.T) {
 	look(foundGrace+imageGrace, time.Hour)
 }
 
-// TestImagePlatform: an image for other machines is refused before anything stops,
+// An image for other machines is refused before anything stops,
 // and one for some of them stays with those.
-func TestImagePlatform(t *testing.T) {
+func TestImageRunsOnlyOnItsPlatforms(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	c.change(c.self, func(n *topology.Node) { n.Platform.Arch = "arm64" })
@@ -141,9 +141,9 @@ func TestImagePlatform(t *testing.T) {
 	}
 }
 
-// TestPushAfterTheClockWentBack: a name means what was pushed last, not what has the
+// A name means what was pushed last, not what has the
 // latest time.
-func TestPushAfterTheClockWentBack(t *testing.T) {
+func TestLastPushWinsAfterTheClockWentBack(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	first, second := image("app:1", "a"), image("app:1", "b")
@@ -169,8 +169,8 @@ func (c *cluster) another() (m *Manager, follow func(...mirror.Any)) {
 	return New(c.opts), func(mirrors ...mirror.Any) { mirror.Follow(ctx, &g, mirrors...) }
 }
 
-// TestImageOfAnOperator gets into an app that reaches into the board only by its digest.
-func TestImageOfAnOperator(t *testing.T) {
+// An operator's image gets into an app that reaches into the board only by its digest.
+func TestOperatorsImageNeedsADigestForHostAccess(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	pushed := image("app:1", "a")
@@ -194,9 +194,9 @@ func TestImageOfAnOperator(t *testing.T) {
 	}
 }
 
-// TestPruneDuringDeploy: an image is removed before an app is deployed with it, or not
+// An image is removed before an app is deployed with it, or not
 // at all.
-func TestPruneDuringDeploy(t *testing.T) {
+func TestPruneSparesAnImageBeingDeployed(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	c.mustPutImage(image("app:1", "a"))
@@ -226,12 +226,12 @@ func TestPruneDuringDeploy(t *testing.T) {
 	}
 	c.mustPutApp(appOf("blog", "late:1"))
 	if gone, err := late.PruneImages(t.Context()); err != nil || len(gone) != 0 {
-		t.Errorf("a master that had not heard of the deployment yet removed %+v, %v", gone, err)
+		t.Errorf("a master that had not seen the deployment yet removed %+v, %v", gone, err)
 	}
 }
 
-// TestPruneDuringPush: an unused image that is pushed again is there afterwards.
-func TestPruneDuringPush(t *testing.T) {
+// An unused image that is pushed again is there afterwards.
+func TestPruneSparesAnImageBeingPushed(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	i := image("app:1", "a")

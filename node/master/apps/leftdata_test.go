@@ -12,10 +12,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestRemovedWithVolume: a service whose node is removed with its volume waits, names that node,
+// A service whose node is removed with its volume waits, names that node,
 // and starts elsewhere only after the user confirms. This requires masters that support
 // the wait.
-func TestRemovedWithVolume(t *testing.T) {
+func TestServiceWaitsForTheVolumeOfARemovedNode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	shed := c.ready("shed")
@@ -52,9 +52,9 @@ func TestRemovedWithVolume(t *testing.T) {
 	runtest.Eventually(t, "it starts elsewhere", is("barn: "))
 }
 
-// TestRemovedBesideNewVolume: the volume that another node is about to make for its own instance
+// The volume that another node is about to make for its own instance
 // is not taken for that of a removed node.
-func TestRemovedBesideNewVolume(t *testing.T) {
+func TestNewVolumeDoesNotReplaceARemovedNodes(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	c.change(c.self, func(n *topology.Node) { n.Format = topology.Format })
@@ -86,9 +86,9 @@ func TestRemovedBesideNewVolume(t *testing.T) {
 	}
 }
 
-// TestRemovedWithFiles: a service that wrote to paths of a removed node reports that on its next node,
+// A service that wrote to paths of a removed node reports that on its next node,
 // even if it still appears to run on the old one for a while.
-func TestRemovedWithFiles(t *testing.T) {
+func TestFilesLeftOnARemovedNodeAreReported(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	c.change(c.self, func(n *topology.Node) { n.Format = topology.Format })

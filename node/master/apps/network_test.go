@@ -53,9 +53,9 @@ func (c *cluster) isOnCluster(app string, want bool) {
 	}
 }
 
-// TestUpgradeToNetwork: what was deployed before comes to the cluster's network with its next
+// What was deployed before comes to the cluster's network with its next
 // deploy, once all nodes know it, and with nothing else.
-func TestUpgradeToNetwork(t *testing.T) {
+func TestOldAppJoinsTheNetworkOnItsNextDeploy(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
 	board := c.ready("board")
@@ -89,8 +89,8 @@ func (c *cluster) newNodes() {
 	}
 }
 
-// TestPortsOfOthers: every board serves a published port, for one service.
-func TestPortsOfOthers(t *testing.T) {
+// Every board serves a published port, for one service.
+func TestPublishedPortBelongsToOneService(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
 	if err := c.deploy(named("old", tcp(81))); err != nil { // with Podman on its node
@@ -129,8 +129,8 @@ func TestPortsOfOthers(t *testing.T) {
 
 func first[A, B any](a A, _ B) A { return a }
 
-// TestPortsAtOneTime: of two apps that want a port at the same time one gets it.
-func TestPortsAtOneTime(t *testing.T) {
+// Of two apps that want a port at the same time one gets it.
+func TestOneOfTwoConcurrentDeploysGetsThePort(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
 	c.newNodes()
@@ -152,9 +152,9 @@ func TestPortsAtOneTime(t *testing.T) {
 	}
 }
 
-// TestSharedNetworks: apps share a named network. The cluster provides it,
+// Apps share a named network. The cluster provides it,
 // unless the user has already created it.
-func TestSharedNetworks(t *testing.T) {
+func TestAppsShareANamedNetwork(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
 	joins := func(app, name string, n workload.Network) workload.App {
@@ -192,8 +192,8 @@ func TestSharedNetworks(t *testing.T) {
 	}
 }
 
-// TestNetworkOfAnotherApp: APP_NETWORK is the network of that app, whichever is deployed first.
-func TestNetworkOfAnotherApp(t *testing.T) {
+// TestAppJoinsTheNetworkOfAnotherApp: APP_NETWORK is the network of that app, whichever is deployed first.
+func TestAppJoinsTheNetworkOfAnotherApp(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
 	c.newNodes()
@@ -217,7 +217,8 @@ func TestNetworkOfAnotherApp(t *testing.T) {
 	}
 }
 
-// TestFullNetworkRefusesApps: what has no place on the cluster's network is refused. It grows when all nodes are upgraded.
+// TestFullNetworkRefusesApps: what has no place on the cluster's network is refused. It grows when all nodes are
+// upgraded.
 func TestFullNetworkRefusesApps(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
@@ -265,8 +266,8 @@ func TestOldNodeJoinsLargeNetwork(t *testing.T) {
 	}
 }
 
-// TestNetworkRange: the range is the one that was asked for, or is free on the masters' boards.
-func TestNetworkRange(t *testing.T) {
+// The range is the one that was asked for, or is free on the masters' boards.
+func TestNetworkRangeIsTheRequestedOrAFreeOne(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
 	if r, err := c.networkRange(); err != nil || r != topology.NetworkRanges()[0] {
@@ -291,7 +292,7 @@ func TestNetworkRange(t *testing.T) {
 	})
 }
 
-func TestPutAddress(t *testing.T) {
+func TestPutAddressChecksTheMastersAndTheService(t *testing.T) {
 	t.Parallel()
 	c, a := networked(t), netip.MustParseAddr("10.0.0.50")
 	if err := c.deploy(named("shop", nil)); err != nil {

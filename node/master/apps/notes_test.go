@@ -6,7 +6,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestReplacedData(t *testing.T) {
+func TestReplacedDataIsDetected(t *testing.T) {
 	with := func(service, volume, name string) workload.App {
 		spec := workload.ContainerSpec{Mounts: []workload.Mount{{Type: workload.MountVolume, Source: volume, Target: "/data"}}}
 		return workload.App{Name: "shop", Services: []workload.Service{{Name: service, Spec: spec}}, Volumes: map[string]workload.Volume{volume: {Name: name}}}
@@ -17,7 +17,7 @@ func TestReplacedData(t *testing.T) {
 	} {
 		next := with(c[0], c[1], c[2])
 		if got := replacedData(with("db", "data", ""), next, c[0], next.Services[0].Spec.Mounts[0]); got != c[3] {
-			t.Errorf("%q: got %q", c, got)
+			t.Errorf("replacedData for %q = %q, want %q", c, got, c[3])
 		}
 	}
 }

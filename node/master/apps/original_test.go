@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestOriginal(t *testing.T) {
+func TestComposeFileIsKeptOutsideTheRevisions(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	want := func(text string) {

@@ -37,9 +37,9 @@ func (c *cluster) until(state workload.RolloutState, board topology.Node, failin
 	})
 }
 
-// TestDeployAfterAPause: failed instances are retried in new containers. Healthy ones stay,
+// Failed instances are retried in new containers. Healthy ones stay,
 // and those that were unhealthy before the failed revision are not part of the retry.
-func TestDeployAfterAPause(t *testing.T) {
+func TestDeployAfterAPauseRetriesFailedInstances(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	board := c.ready("board")
@@ -92,9 +92,9 @@ func TestDeployAfterAPause(t *testing.T) {
 	deploy("a:1", map[string]int{"web": 1}) // as what was good
 }
 
-// TestStoppedStaysSo: only a deployment starts an app that is stopped, and what changes
+// Only a deployment starts an app that is stopped, and what changes
 // nothing is not written.
-func TestStoppedStaysSo(t *testing.T) {
+func TestStoppedAppStaysStopped(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, false)
 	deploy := func() error {

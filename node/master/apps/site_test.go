@@ -8,9 +8,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestSiteWithoutBoards: an app for a site at which no board stands is refused, and one for
+// An app for a site without nodes is refused, and one for
 // a site that is there, or for a label that a board may get later, is not.
-func TestSiteWithoutBoards(t *testing.T) {
+func TestAppForASiteWithoutNodesIsRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	c.add(topology.Node{ID: "n-1", Name: "shed", Status: topology.StatusReady, Format: topology.Format, Labels: map[string]string{topology.SiteLabel: "Farm"}})

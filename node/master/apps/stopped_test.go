@@ -12,9 +12,9 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestStoppedDaemon: after an orderly stop, an instance counts as running for as long as it and its
+// After an orderly stop, an instance counts as running for as long as it and its
 // board answer. Each character is a round: both answer (a), only the board (b), or nothing (-).
-func TestStoppedDaemon(t *testing.T) {
+func TestInstanceOfAStoppedDaemonRunsWhileItAnswers(t *testing.T) {
 	const both, nothing = 'a', '-'
 	lost, assigned := map[string]time.Time{"n-1": {}}, []workload.Instance{{ID: "redis"}, {ID: "on-host"}}
 	for name, c := range map[string]struct {
@@ -53,9 +53,9 @@ func TestStoppedDaemon(t *testing.T) {
 	}
 }
 
-// TestLostAfterRestart checks that only a silent kernel cuts the probing short, and only once the daemon has attached
-// again.
-func TestLostAfterRestart(t *testing.T) {
+// TestOnlyASilentKernelCutsProbingShort checks that only a silent kernel cuts the probing short, and only once the
+// daemon has attached again.
+func TestOnlyASilentKernelCutsProbingShort(t *testing.T) {
 	for name, c := range map[string]struct {
 		attached bool
 		dropped  int32 // probes
@@ -89,7 +89,7 @@ func TestLostAfterRestart(t *testing.T) {
 	}
 }
 
-func TestKernelAnswers(t *testing.T) {
+func TestKernelAnswersOnOpenAndClosedPorts(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

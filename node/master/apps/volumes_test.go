@@ -10,8 +10,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestConstraintAwayFromVolume: a deploy and a dry run refuse it, and name the volume's board.
-func TestConstraintAwayFromVolume(t *testing.T) {
+// A deploy and a dry run refuse it, and name the volume's board.
+func TestConstraintAwayFromAVolumeIsRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	attic := c.ready("attic")

@@ -21,8 +21,8 @@ func at(app workload.App, host string) workload.App {
 	return app
 }
 
-// TestHosts: each host's name belongs to one app, and the ports for it to none.
-func TestHosts(t *testing.T) {
+// Each host's name belongs to one app, and the ports for it to none.
+func TestHostBelongsToOneApp(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
 	if err := c.deploy(at(named("shop", nil), "shop.example.org")); !errors.Is(err, topology.ErrOutdated) {
@@ -54,9 +54,9 @@ func TestHosts(t *testing.T) {
 	}
 }
 
-// TestCertificates: the leader makes a host's certificate and renews it in time, and gives it to
+// The leader makes a host's certificate and renews it in time, and gives it to
 // the nodes that answer for the host.
-func TestCertificates(t *testing.T) {
+func TestHostCertificateIsIssuedAndRenewed(t *testing.T) {
 	t.Parallel()
 	var later atomic.Int64
 	now := func() time.Time { return time.Now().Add(time.Duration(later.Load())) }

@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestRestrictedWebsite(t *testing.T) {
+func TestRestrictedWebsiteIsValidated(t *testing.T) {
 	t.Parallel()
 	c := networked(t, func(o *Options) { o.SignHost = clusterCA(t).SignHost })
 	c.newNodes()

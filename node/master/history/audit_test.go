@@ -31,7 +31,8 @@ func verdict(t *testing.T, a *Audit) string {
 	return fmt.Sprint(v.First, "-", v.Last, v.Problems)
 }
 
-// TestAuditIsBounded: the oldest entries go, and the chain stays whole. What finds the queue full is counted in an entry.
+// TestAuditIsBounded: the oldest entries go, and the chain stays whole. What finds the queue full is counted in an
+// entry.
 func TestAuditIsBounded(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -98,8 +99,8 @@ func TestAuditGoesWithTheChange(t *testing.T) {
 	}
 }
 
-// TestEntriesOfFormat0 are listed by their times, and are no part of the chain.
-func TestEntriesOfFormat0(t *testing.T) {
+// Entries of format 0 are listed by their times, and are no part of the chain.
+func TestEntriesOfFormat0AreListedOutsideTheChain(t *testing.T) {
 	t.Parallel()
 	a := newCluster(t).opts.Audit
 	at := func(hour int) time.Time { return time.Date(2026, 1, 1, hour, 0, 0, 0, time.UTC) }
@@ -110,13 +111,13 @@ func TestEntriesOfFormat0(t *testing.T) {
 	}
 	a.write(t.Context(), auth.AuditEntry{At: at(2), Resource: "new"})
 	if got := resources(t, a) + " " + verdict(t, a); got != "old1,new,old3 1-1 []" {
-		t.Error(got)
+		t.Errorf("entries and verdict = %q, want old1,new,old3 and an intact chain of one entry", got)
 	}
 }
 
-// TestRefusalsInTheAudit are one entry a minute for each principal, with a
+// Refusals are one entry a minute for each principal, with a
 // count.
-func TestRefusalsInTheAudit(t *testing.T) {
+func TestRefusalsAreAuditedOncePerMinute(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	c.opts.Audit.every = 300 * time.Millisecond
@@ -158,8 +159,8 @@ func TestRefusalsInTheAudit(t *testing.T) {
 	c.opts.Audit.mu.Unlock()
 }
 
-// TestAuditOfSeveralMasters: they number what they keep together, and no change fails for it.
-func TestAuditOfSeveralMasters(t *testing.T) {
+// They number what they keep together, and no change fails for it.
+func TestMastersShareOneAuditSequence(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	things := store.NewCollection[int](c.opts.Store, "things", "thing")

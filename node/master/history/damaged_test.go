@@ -17,7 +17,7 @@ func (c *cluster) damage(prefix, key string) {
 }
 
 // A master that starts and cannot read how far it has a node's history
-// finds it out from the history itself, and goes on with that of all nodes.
+// finds it out from the history itself, and continues with that of all nodes.
 func TestDamagedCursorIsRebuiltFromTheHistory(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)

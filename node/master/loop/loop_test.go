@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestEarlier(t *testing.T) {
+func TestEarlierReturnsTheShorterDelay(t *testing.T) {
 	for _, c := range [][3]time.Duration{{0, 0, 0}, {0, 2, 2}, {2, 0, 2}, {1, 2, 1}, {2, 1, 1}, {0, -1, 0}} {
 		if got := Earlier(c[0], c[1]); got != c[2] {
 			t.Errorf("of %v and %v it is %v", c[0], c[1], got)

@@ -46,9 +46,9 @@ func TestLateMirrorRemovesNoMember(t *testing.T) {
 	}
 }
 
-// TestAddressOfALostStandby: a new board in the place of a dead one gets its address, and
-// a seat.
-func TestAddressOfALostStandby(t *testing.T) {
+// A new board in the place of a dead one gets its address, and
+// a store membership.
+func TestNewMasterGetsTheAddressOfALostStandby(t *testing.T) {
 	t.Parallel()
 	g, logger := storetest.Cluster(t, 1), slog.New(slog.NewTextHandler(t.Output(), nil))
 	active, lost := g.Member(0), g.Prepare()
@@ -63,7 +63,7 @@ func TestAddressOfALostStandby(t *testing.T) {
 		t.Fatalf("peers %v, %v", peers, err)
 	}
 	if !slices.ContainsFunc(must[[]store.Peer](t)(active.Peers(t.Context())), func(p store.Peer) bool { return p.Name == "n-new" && p.Address == address }) {
-		t.Error("it has no seat at its address")
+		t.Error("it has no membership at its address")
 	}
 }
 

@@ -179,7 +179,7 @@ func (c *cluster) questions(id string) int {
 	return c.asked[id]
 }
 
-// alerted reports whether any alert stands.
+// alerted reports whether any alert is active.
 func (c *cluster) alerted() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -207,7 +207,7 @@ func TestLeaderWithARecentHeartbeatDismissesSuspicionsOfItself(t *testing.T) {
 	}
 }
 
-// TestSuspicionsAreBounded: a storm of them never blocks whoever suspects.
+// TestSuspicionsAreBounded: a storm of them never blocks the caller.
 func TestSuspicionsAreBounded(t *testing.T) {
 	mo := newMonitor(&leaderTerm{m: New(Options{Logger: slog.New(slog.DiscardHandler)})})
 	for range 10 * maxSuspicions {

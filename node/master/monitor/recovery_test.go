@@ -9,9 +9,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestRecovery: each character is a second after the return, in which a check fails (x), is answered (a)
+// Each character is a second after the return, in which a check fails (x), is answered (a)
 // or is not made (.). lost is the second in which the node is lost again.
-func TestRecovery(t *testing.T) {
+func TestReturnedNodeIsLostAgainIfChecksFail(t *testing.T) {
 	for checks, lost := range map[string]int{"xxxx": 3, "xxaxxaxxaxxa": -1, "......x": 6, "xxa.....x": 8} {
 		back := time.Now()
 		r, got := recovery{until: back.Add(recoveryTime)}, -1

@@ -41,21 +41,21 @@ func TestStartWithoutLeasesGivesNodesTime(t *testing.T) {
 	}
 }
 
-// TestLostAtTheStart: a board that is dead when the master starts and answers the
+// A board that is dead when the master starts and answers the
 // mesh later is not Ready before its heartbeat comes.
-func TestLostAtTheStart(t *testing.T) {
+func TestNodeLostAtTheStartNeedsAHeartbeat(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3*time.Second)
 	b := c.ready("kitchen")
 	c.suspend.mu.Lock()
-	c.suspend.woke = time.Now().Add(startGrace) // the look at the start is within it, as with slower heartbeats
+	c.suspend.woke = time.Now().Add(startGrace) // the check at the start is within it, as with slower heartbeats
 	c.suspend.mu.Unlock()
 	c.lose(b, gossip.ErrRefused)
 	c.loseLease(b)
 	c.waitStatus(b, topology.StatusNotReady, topology.ReasonHeartbeatMissed, topology.ReasonUnreachable)
 }
 
-func TestPulse(t *testing.T) {
+func TestSuspensionIsDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began, suspended := time.Now(), time.Duration(0)
 		p := newSuspendDetector(func() time.Duration { return time.Since(began) + suspended })

@@ -38,8 +38,8 @@ func TestUnopenedStreamTimesOut(t *testing.T) {
 	})
 }
 
-// TestStreamsOfASession are bounded, and end with it.
-func TestStreamsOfASession(t *testing.T) {
+// A session's streams are bounded, and end with it.
+func TestStreamsAreBoundedAndCloseWithTheirSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)
 		var open []workload.Wire
@@ -77,7 +77,7 @@ func TestStreamsOfASession(t *testing.T) {
 		}
 		for i := 1; i < len(open); i += 2 {
 			if _, err := open[i].Receive(); err == nil {
-				t.Error("a stream goes on without its session")
+				t.Error("a stream stays open without its session")
 			}
 		}
 		if _, err := s.openStream(t.Context(), 103, workload.StreamRequest{}); !errors.Is(err, ErrNotAttached) {
@@ -86,8 +86,8 @@ func TestStreamsOfASession(t *testing.T) {
 	})
 }
 
-// TestStreamsThroughOneMaster leave room for what masters ask each other.
-func TestStreamsThroughOneMaster(t *testing.T) {
+// Relayed streams leave room for what masters ask each other.
+func TestRelayedStreamsAreBounded(t *testing.T) {
 	s := newStreams()
 	var leave func()
 	for range maxPeerStreams {

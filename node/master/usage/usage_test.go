@@ -20,7 +20,7 @@ func text(values []*float32) (out string) {
 	return out
 }
 
-func TestHistory(t *testing.T) {
+func TestHistoryAveragesReadingsPerStep(t *testing.T) {
 	h := New(time.Now())
 	now := time.Unix(1_800_000_000, 0)
 	beat := func(second int, cpu float64, sent, uptime uint64) {
@@ -102,7 +102,7 @@ func TestMergeFillsOnlyGaps(t *testing.T) {
 	}
 }
 
-func TestShares(t *testing.T) {
+func TestSharesInUseAreNotEvicted(t *testing.T) {
 	h := New(time.Now())
 	want := func(node, services string) {
 		t.Helper()

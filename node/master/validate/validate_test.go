@@ -38,7 +38,7 @@ func TestTidyIsShortPrintableAndIdempotent(t *testing.T) {
 	}
 }
 
-func TestAddress(t *testing.T) {
+func TestLoopbackAndPrivateAddressesAreValid(t *testing.T) {
 	for _, ip := range []string{"127.0.0.1", "10.0.0.2", "fd00::2", "::1"} {
 		if err := validAddress("ip_address", ip); err != nil {
 			t.Errorf("validAddress(%s) = %v, want nil", ip, err)
