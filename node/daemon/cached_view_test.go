@@ -31,7 +31,7 @@ func (l *lines) String() string {
 }
 
 // A sub reports its own state, and omits the fields that only a master knows.
-func TestHearsay(t *testing.T) {
+func TestSubReportsOnlyWhatItKnows(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 2)
 	sub := c.Node(1)

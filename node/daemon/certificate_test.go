@@ -25,7 +25,7 @@ func expires(t testing.TB, n *nodetest.Node) time.Time {
 }
 
 // With a certificate lifetime of one minute, each node renews after about 40s and stays ready.
-func TestRenewalInPlace(t *testing.T) {
+func TestNodesStayReadyDuringRenewal(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 2, nodetest.Options{CertificateLifetime: time.Minute})
 	first := []time.Time{expires(t, c.Node(0)), expires(t, c.Node(1))}
@@ -55,7 +55,7 @@ func later(n *nodetest.Node, d time.Duration) { n.Options.BuildTime = time.Now()
 
 // The cluster recovers by itself after all certificates expired while it was off: the master signs its own, and the
 // sub proves possession of its key.
-func TestReturnAfterExpiry(t *testing.T) {
+func TestExpiredCertificatesAreRenewed(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 2)
 	const away = 100 * 24 * time.Hour
@@ -92,7 +92,7 @@ func TestReturnAfterExpiry(t *testing.T) {
 
 // A missing or corrupt certificate is replaced, and a sub starts without one even when offline. Another node's key is
 // refused.
-func TestLostCertificate(t *testing.T) {
+func TestLostCertificateIsReplaced(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 2)
 	master, sub := c.Master(), c.Node(1)

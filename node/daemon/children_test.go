@@ -44,14 +44,15 @@ func contains[In, Out any](t *testing.T, c *client.HTTP, o op.Op[In, Out], in In
 	eventually(t, fmt.Sprintf("%s contains %q: %v", o.ID, text, want), func() error {
 		out, err := o.Call(bounded(t), c, in)
 		if got := fmt.Sprintf("%+v", out); err == nil && strings.Contains(got, text) != want {
-			err = fmt.Errorf("got %s", got)
+			err = fmt.Errorf("got %s; want it to contain %q: %t", got, text, want)
 		}
 		return err
 	})
 }
 
-// TestChildrenReceive covers the images, the policy and the order of updates, and the alerts that come back.
-func TestChildrenReceive(t *testing.T) {
+// TestChildrenReceiveImagesAndUpdates covers the images, the policy and the order of updates, and the alerts that come
+// back.
+func TestChildrenReceiveImagesAndUpdates(t *testing.T) {
 	runtest.Slow(t)
 	parent, barn, farm := nodetest.New(t, 1), nodetest.New(t, 1), nodetest.New(t, 1)
 	hq, none := parent.Master().API(), op.None{}

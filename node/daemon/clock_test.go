@@ -111,11 +111,11 @@ func TestResetClock(t *testing.T) {
 }
 
 // A CA that was created with the wrong clock must be replaced.
-func TestResetClockWithNewKeys(t *testing.T) {
+func TestCAFromAWrongClockIsReplaced(t *testing.T) {
 	runtest.Slow(t)
 	m := nodetest.With(t, 1, nodetest.Options{Log: true, Born: monthsAhead}).Master()
 	if err := resetClock(t, m); err == nil || !strings.Contains(api.Classify(err).Hint, "--clock --new-keys") {
-		t.Fatalf("got %v", err)
+		t.Fatalf("got %v, want an error that suggests --clock --new-keys", err)
 	}
 	_, err := setup.NewKeys(bounded(t), setup.NewKeysOptions{Options: m.Options, Stop: func(context.Context) error { return m.Stop() }, Progress: ignore, ResetClock: true})
 	ok(t, err)

@@ -36,7 +36,7 @@ func TestHeldBackupOfADamagedSnapshot(t *testing.T) {
 }
 
 // A recovery key left on a demoted node is reported there and on the master.
-func TestRecoveryKeyOnASub(t *testing.T) {
+func TestRecoveryKeyOnASubIsReported(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 2)
 	sub := c.Node(1)

@@ -68,9 +68,9 @@ func (b browser) expect(status int, says string, n *nodetest.Node, method, path,
 	b.t.Helper()
 	nodetest.Eventually(b.t, nodetest.Patience, method+" "+path, func() error {
 		answer = b.ask(n, method, path, body, headers...)
-		// A busy master may not have heard of a new key yet.
+		// A busy master may not have seen a new key yet.
 		if got := answer[:3]; got != fmt.Sprint(status) && slices.Contains([]string{"401", "429", "503"}, got) || strings.Contains(answer, "connection refused") {
-			return fmt.Errorf("%s", answer)
+			return fmt.Errorf("got %s, want status %v", answer, status)
 		}
 		return nil
 	})
@@ -91,8 +91,8 @@ func signedIn(t *testing.T, c *nodetest.Cluster, at *nodetest.Node, name string,
 	return b, key
 }
 
-// TestConsoleSession: a session is good at every master and through a sub, with its own rights, until it is revoked.
-func TestConsoleSession(t *testing.T) {
+// A session is good at every master and through a sub, with its own rights, until it is revoked.
+func TestConsoleSessionIsValidUntilRevoked(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.New(t, 2)
 	first, sub, second := c.Master(), c.Node(1), c.AddMaster("second")
@@ -163,7 +163,7 @@ func TestSubLeavesItsPortToContainers(t *testing.T) {
 		ok(t, err)
 		eventually(t, "the port is free for "+app.Name, func() error {
 			if answer := b.ask(sub, "GET", "/ui/", ""); !strings.Contains(answer, "connection refused") {
-				return fmt.Errorf("%.80s", answer)
+				return fmt.Errorf("got %.80s, want a refused connection", answer)
 			}
 			return nil
 		})
@@ -172,8 +172,8 @@ func TestSubLeavesItsPortToContainers(t *testing.T) {
 	b.expect(200, "style-nonce", sub, "GET", "/ui/", "")
 }
 
-// TestConsoleDeployAndTerminal: both have the rights and the audit of the command line.
-func TestConsoleDeployAndTerminal(t *testing.T) {
+// Both have the rights and the audit of the command line.
+func TestConsoleActionsAreAuthorizedAndAudited(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 1)
 	m := c.Master()

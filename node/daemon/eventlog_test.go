@@ -12,7 +12,7 @@ import (
 )
 
 // The events of an offline sub survive its restart, and later reach the master once, with their original time.
-func TestRemembered(t *testing.T) {
+func TestOfflineEventsReachTheMasterOnce(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 2)
 	sub := c.Node(1)

@@ -34,7 +34,7 @@ func spoilDB(t testing.TB, n *nodetest.Node) {
 
 // A single master rebuilds its store from its database, or else from a snapshot and its log, and reports that nothing
 // is lost.
-func TestDamagedAlone(t *testing.T) {
+func TestOnlyMasterRebuildsItsDamagedStore(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{})
 	m := c.Master()
@@ -61,7 +61,7 @@ func TestDamagedAlone(t *testing.T) {
 }
 
 // A standby with a corrupt store rejoins from the active master and loses nothing.
-func TestDamagedStandby(t *testing.T) {
+func TestDamagedStandbyRejoins(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	m := c.Master()
@@ -91,7 +91,7 @@ func TestDamagedStandby(t *testing.T) {
 }
 
 // If the only voter loses its data, the standby takes over by itself.
-func TestDamagedActive(t *testing.T) {
+func TestStandbyReplacesADamagedVoter(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	m := c.Master()
@@ -109,7 +109,7 @@ func TestDamagedActive(t *testing.T) {
 }
 
 // With a new last line in store.key, the old records stay readable and new ones can be written.
-func TestStoreKeyReplacedByHand(t *testing.T) {
+func TestNewStoreKeyKeepsRecordsReadable(t *testing.T) {
 	t.Parallel()
 	m := nodetest.New(t, 1).Master()
 	annotate(t, m, m.Name, "old")

@@ -171,8 +171,8 @@ func protoFields() []string {
 	return out
 }
 
-// TestRequirements: an app that uses a field of a later format than 0 requires that format.
-func TestRequirements(t *testing.T) {
+// An app that uses a field of a later format than 0 requires that format.
+func TestNewFieldRequiresItsFormat(t *testing.T) {
 	t.Parallel()
 	for name, format := range listedFormats(t) {
 		part := strings.Split(name, ".")

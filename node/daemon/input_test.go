@@ -61,7 +61,7 @@ func talker(t testing.TB, says string) string {
 }
 
 // Each invalid token, master address and name has its own message, and the failed join leaves no files.
-func TestJoinRefuses(t *testing.T) {
+func TestJoinRefusesInvalidInput(t *testing.T) {
 	runtest.Slow(t)
 	c, other := nodetest.New(t, 2), nodetest.New(t, 1)
 	https := httptest.NewUnstartedServer(http.NotFoundHandler())
@@ -161,7 +161,7 @@ func machine(t testing.TB) setup.InitOptions {
 	}, Name: "main", Advertise: netip.MustParseAddrPort("127.0.0.1:0")}
 }
 
-func TestInitRefuses(t *testing.T) {
+func TestInitRefusesInvalidInput(t *testing.T) {
 	t.Parallel()
 	for what, try := range map[string]struct {
 		change func(*setup.InitOptions)
@@ -192,7 +192,7 @@ func TestInitRefuses(t *testing.T) {
 }
 
 // A data directory that holds foreign files or another cluster is never modified.
-func TestDirectories(t *testing.T) {
+func TestForeignDirectoryIsNeverModified(t *testing.T) {
 	t.Parallel()
 	o := machine(t)
 	// A user's home directory.
@@ -273,7 +273,7 @@ func TestDirectories(t *testing.T) {
 func second[T any](_ T, err error) error { return err }
 
 // A missing, corrupt or world-readable file prevents the start. The error names the file, which stays unchanged.
-func TestDamage(t *testing.T) {
+func TestDamagedFilePreventsTheStart(t *testing.T) {
 	t.Parallel()
 	garbage := func(name string) func(string) error {
 		return func(dir string) error { return os.WriteFile(filepath.Join(dir, name), []byte("half a fi"), 0o600) }
@@ -315,7 +315,7 @@ func TestDamage(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), try.hint) {
 				t.Errorf("%v; want %q", err, try.hint)
 			}
-			// What to try stands in the error itself or beside it.
+			// The remedy is in the error's message or in its hint.
 			var h interface{ Hint() string }
 			if text := fmt.Sprint(err); !errors.As(err, &h) && !strings.Contains(text, "piccolo ") && !strings.Contains(text, "install that release") && !strings.Contains(text, "chmod") && !strings.Contains(text, "is a directory") {
 				t.Errorf("%v; it does not say what to try", err)
@@ -330,7 +330,7 @@ func TestDamage(t *testing.T) {
 }
 
 // A store without node.json is not the remainder of an interrupted init, so nothing may be deleted.
-func TestStoreWithoutNode(t *testing.T) {
+func TestStoreWithoutNodeFileIsKept(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 1)
 	m := c.Master()
@@ -364,7 +364,7 @@ func TestStoreWithoutNode(t *testing.T) {
 }
 
 // The daemon names a port that is in use, and starts once it is free.
-func TestPortTaken(t *testing.T) {
+func TestDaemonNamesAPortInUse(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 1)
 	m := c.Master()

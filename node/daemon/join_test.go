@@ -98,7 +98,7 @@ func TestInitWarnsOfAForeignAddress(t *testing.T) {
 }
 
 // Without Podman, init reports the problem and its remedy once, and leaves no data directory.
-func TestInitWithoutPodman(t *testing.T) {
+func TestInitFailsCleanlyWithoutPodman(t *testing.T) {
 	t.Parallel()
 	o := machine(t)
 	o.PodmanSocket = "/nowhere/podman.sock"

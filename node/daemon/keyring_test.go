@@ -17,9 +17,9 @@ func keyring(t testing.TB, n *nodetest.Node) gossip.Keyring {
 	return k
 }
 
-// TestKeysAfterRemoval: a removed node's gossip key soon stops working, the other nodes are unaffected,
+// A removed node's gossip key soon stops working, the other nodes are unaffected,
 // and a node that was offline during the rotation reconnects.
-func TestKeysAfterRemoval(t *testing.T) {
+func TestRemovedNodesGossipKeyStopsWorking(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 4, nodetest.Options{KeyringStep: 200 * time.Millisecond})
 	goes, away := c.Node(1), c.Node(2)
@@ -43,7 +43,7 @@ func TestKeysAfterRemoval(t *testing.T) {
 		t.Error("the nodes have different keys")
 	}
 	if !keyring(t, goes).Equal(old) {
-		t.Error("the removed node has heard of a new key")
+		t.Error("the removed node has received a new key")
 	}
 	away.Start()
 	c.WaitStatus(away, topology.StatusReady)

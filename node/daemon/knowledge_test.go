@@ -7,8 +7,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestCrowded: a master whose disk is full is NotReady since that, and not since it became Ready.
-func TestCrowded(t *testing.T) {
+// A master whose disk is full is NotReady since that, and not since it became Ready.
+func TestMasterIsNotReadySinceItsDiskFilled(t *testing.T) {
 	t.Parallel()
 	ready := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	full := ready.Add(time.Hour)

@@ -28,7 +28,7 @@ func log(t testing.TB, c *nodetest.Cluster) string {
 }
 
 // The master detects a killed sub and a stopped one, and their return. The subtests reuse the cluster.
-func TestKillAndReturn(t *testing.T) {
+func TestLossAndReturnOfASubAreDetected(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 3)
 	sub := c.Node(1)
@@ -70,7 +70,7 @@ func TestKillAndReturn(t *testing.T) {
 }
 
 // A node whose gossip is cut stays Ready while its session is open, and an alert reports the link.
-func TestMeshCut(t *testing.T) {
+func TestNodeWithoutGossipStaysReady(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 3)
 	sub := c.Node(1)
@@ -94,7 +94,7 @@ func TestMeshCut(t *testing.T) {
 
 // Without a master, a sub keeps running, restarts and answers from its cached view. It reattaches when the master
 // returns.
-func TestWithoutTheMaster(t *testing.T) {
+func TestSubKeepsRunningWithoutAMaster(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 2)
 	master, sub := c.Master(), c.Node(1)
@@ -132,7 +132,7 @@ func TestWithoutTheMaster(t *testing.T) {
 	sub.Restart() // still without a master
 	stale()
 	if l := sub.Level.Level().String(); l != "WARN" {
-		t.Errorf("it does not obey the plan that it kept: it logs %s", l)
+		t.Errorf("it does not apply the plan that it kept: it logs %s", l)
 	}
 	master.Restart()
 	c.WaitStatus(sub, topology.StatusReady)

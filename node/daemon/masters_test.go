@@ -101,7 +101,7 @@ func TestPromoteAndDemote(t *testing.T) {
 }
 
 // After a power cut only the active master returns. It must not rely on the standby's stored status.
-func TestSurvivalAfterAPowerCut(t *testing.T) {
+func TestStoredStandbyStatusIsNotTrusted(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	m := c.Master()
@@ -120,7 +120,7 @@ func TestSurvivalAfterAPowerCut(t *testing.T) {
 }
 
 // When three masters become two, one becomes a standby. The cluster tolerates its loss and can be recovered from it.
-func TestTwoOfThree(t *testing.T) {
+func TestOneOfTwoMastersBecomesAStandby(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true, PairPatience: time.Second})
 	active, standby, third := threeMasters(t, c)

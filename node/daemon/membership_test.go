@@ -19,7 +19,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestRemoved(t *testing.T) {
+func TestRemovedNodeRejoinsOnlyAfterAReset(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 3)
 	sub := c.Node(1)
@@ -31,7 +31,7 @@ func TestRemoved(t *testing.T) {
 	eventually(t, "the record goes", func() error {
 		var e *api.Error
 		if n, err := c.Record(sub); !errors.As(err, &e) || e.Kind != api.KindNotFound {
-			return fmt.Errorf("%s, %w", n.Status, err)
+			return fmt.Errorf("status %s and error %w, want the node not to be found", n.Status, err)
 		}
 		return nil
 	})
@@ -67,7 +67,7 @@ func TestRemoved(t *testing.T) {
 	refused(t, err, api.KindConflict, "")
 }
 
-func TestLeave(t *testing.T) {
+func TestNodeLeavesAndJoinsAgain(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 2)
 	sub, log := c.Node(1), &lines{}
@@ -90,7 +90,7 @@ func TestLeave(t *testing.T) {
 	select {
 	case <-sub.Ended():
 	case <-time.After(nodetest.Patience):
-		t.Fatal("the daemon goes on")
+		t.Fatal("the daemon is still running")
 	}
 	ok(t, sub.Err())
 	if text := log.String(); strings.Contains(text, "level=ERROR") || !strings.Contains(text, "confirmed that this node is leaving") {
@@ -127,7 +127,7 @@ func TestLeave(t *testing.T) {
 	c.WaitStatus(c.Master(), topology.StatusReady)
 }
 
-func TestApproval(t *testing.T) {
+func TestJoinWaitsForApproval(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.New(t, 1)
 	h := c.Master().API()

@@ -59,8 +59,8 @@ func readFile(t testing.TB, path string) string {
 	return strings.TrimSpace(string(b))
 }
 
-// TestStolenMaster follows the manual for one stolen master of three.
-func TestStolenMaster(t *testing.T) {
+// TestNewKeysLockOutAStolenMaster follows the manual for one stolen master of three.
+func TestNewKeysLockOutAStolenMaster(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 2, nodetest.Options{Log: true})
 	first, second, stolen := threeMasters(t, c)
@@ -94,7 +94,7 @@ func TestStolenMaster(t *testing.T) {
 	ok(t, err)
 	if res.ClusterID != old.ClusterID || res.NodeID != leader.ID || res.Fingerprint == old.Fingerprint ||
 		fmt.Sprint(res.Nodes, res.Masters, res.Secrets) != fmt.Sprintf("[%[1]s sub-1] [%[1]s] [db-password]", standby.Name) {
-		t.Errorf("got %+v", res)
+		t.Errorf("result = %+v, want the same IDs, a new fingerprint, both other nodes and db-password", res)
 	}
 	leader.Start()
 	c.Init = res.InitResult
@@ -226,8 +226,8 @@ func fingerprintOf(t testing.TB, n *nodetest.Node) string {
 	return m.Fingerprint
 }
 
-// TestNewKeysInterrupted copies the data directory at each step of both commands, as a power cut would leave it. Each copy
-// must start with one complete set of keys, and must take the command again.
+// TestNewKeysInterrupted copies the data directory at each step of both commands, as a power cut would leave it. Each
+// copy must start with one complete set of keys, and must take the command again.
 func TestNewKeysInterrupted(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.New(t, 2)
@@ -282,8 +282,9 @@ func mustNewKeys(t testing.TB, n *nodetest.Node) setup.InitResult {
 	return res.InitResult
 }
 
-// TestRekeyRefuses tries the tokens of another cluster and of the old keys, and a master that has been superseded.
-func TestRekeyRefuses(t *testing.T) {
+// TestRekeyRefusesWrongTokensAndMasters tries the tokens of another cluster and of the old keys, and a master that has
+// been superseded.
+func TestRekeyRefusesWrongTokensAndMasters(t *testing.T) {
 	runtest.Slow(t)
 	c, other := nodetest.New(t, 1), nodetest.New(t, 1)
 	first, standby := c.Master(), addStandby(c)

@@ -16,7 +16,7 @@ import (
 
 // A sub boots without masters, with its clock in 1970 and an expired certificate. Its apps start with their secrets,
 // and root can control them locally. When a master returns, its plan applies again.
-func TestColdBootAlone(t *testing.T) {
+func TestSubStartsItsAppsWithoutMasters(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 2, nodetest.Options{Log: true})
 	master, sub := c.Master(), c.Node(1)
@@ -81,11 +81,11 @@ func actAlone(t *testing.T, sub *nodetest.Node) {
 			return err
 		}
 		if len(list.Value) != 1 || list.Value[0].State != workload.StateStopped || list.Value[0].Reason != workload.StoppedLocally {
-			return fmt.Errorf("%+v", list.Value)
+			return fmt.Errorf("instances = %+v, want one that is stopped locally", list.Value)
 		}
 		containers, err := sub.API().Containers(bounded(t), sub.Name, false)
 		if err == nil && (len(containers.Value) != 1 || containers.Value[0].Reason != workload.StoppedLocally) {
-			err = fmt.Errorf("%+v", containers.Value)
+			err = fmt.Errorf("containers = %+v, want one that is stopped locally", containers.Value)
 		}
 		return err
 	})

@@ -65,8 +65,8 @@ func TestClustersJoinAtOnce(t *testing.T) {
 	refused(t, cmp.Or(errs[3:]...), api.KindConflict, "has a child cluster named shop")
 }
 
-// TestParentCluster: a cluster joins another one, which sees it, asks it, and loses it again; any master will do.
-func TestParentCluster(t *testing.T) {
+// A cluster joins another one, which sees it, asks it, and loses it again; any master will do.
+func TestChildJoinsAndLeavesItsParent(t *testing.T) {
 	t.Parallel()
 	parent, child := nodetest.New(t, 1), nodetest.New(t, 2)
 	other := parent.AddMaster("other")
@@ -129,7 +129,7 @@ func TestParentCluster(t *testing.T) {
 	childIs(t, other, "farm", "back", live)
 
 	ok(t, other.API().RemoveCluster(bounded(t), "farm"))
-	eventually(t, "the child hears that it was removed", func() error {
+	eventually(t, "the child learns that it was removed", func() error {
 		list, err := child.Master().API().Clusters(bounded(t))
 		if err == nil && (list.Parent == nil || list.Parent.Connected || !strings.Contains(list.Parent.Trouble, "no longer registered with its parent")) {
 			err = fmt.Errorf("its parent is %+v", list.Parent)
@@ -163,8 +163,8 @@ func hasReason(reason string) func(workload.ClusterAppState) bool {
 	return func(s workload.ClusterAppState) bool { return strings.Contains(s.Reason, reason) }
 }
 
-// TestRestoredParent: changes to a child's apps since the parent's backup remain until the next deploy.
-func TestRestoredParent(t *testing.T) {
+// Changes to a child's apps since the parent's backup remain until the next deploy.
+func TestRestoredParentKeepsAChildsChanges(t *testing.T) {
 	runtest.Slow(t)
 	parent, child := nodetest.New(t, 1), nodetest.New(t, 1)
 	burnt, there := parent.Master(), child.Master().API()
@@ -207,9 +207,9 @@ func TestRestoredParent(t *testing.T) {
 	has("updated", "3")
 }
 
-// TestClusterApps: a parent's app runs in the clusters that match, and what is done to it there stands until there is a
+// A parent's app runs in the clusters that match, and what is done to it there remains until there is a
 // newer revision.
-func TestClusterApps(t *testing.T) {
+func TestParentsAppRunsInMatchingClusters(t *testing.T) {
 	runtest.Slow(t)
 	parent, child := nodetest.New(t, 1), nodetest.New(t, 2)
 	here, there := parent.Master().API(), child.Master().API()

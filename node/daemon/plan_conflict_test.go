@@ -70,7 +70,7 @@ func waitPlan(t testing.TB, master, n *nodetest.Node, contested bool, start, sto
 }
 
 // After a restore from an older backup, nodes keep their newer plans until an administrator chooses one of the two.
-func TestRestoredFromOlderBackup(t *testing.T) {
+func TestNodesKeepNewerPlansAfterARestore(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 3, nodetest.Options{Log: true})
 	burnt, subs := c.Master(), []*nodetest.Node{c.Node(1), c.Node(2)}

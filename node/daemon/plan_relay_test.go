@@ -12,7 +12,7 @@ import (
 
 // A node that was off while its plan changed gets the new plan from a neighbor, without a master and after both
 // restarted.
-func TestPlanFromNeighbour(t *testing.T) {
+func TestNodeGetsItsPlanFromANeighbor(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 3, nodetest.Options{Log: true})
 	late, other := c.Node(1), c.Node(2)

@@ -32,7 +32,7 @@ func recovers(t testing.TB, n *nodetest.Node, epoch uint64) api.RecoveryOutlook 
 }
 
 // The active master is lost and the user recovers on the standby. The old master rejoins as a standby by itself.
-func TestRecoverStandby(t *testing.T) {
+func TestRecoveredStandbyTakesOver(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 2, nodetest.Options{Log: true})
 	active, sub := c.Master(), c.Node(1)
@@ -85,7 +85,7 @@ func TestRecoverStandby(t *testing.T) {
 
 // A master that has received no data must not start an empty history, which all other nodes would follow. It may
 // recover from a snapshot.
-func TestRecoverNothing(t *testing.T) {
+func TestMasterWithoutDataCannotRecover(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true, SnapshotEvery: time.Second})
 	standby := addStandby(c)
@@ -142,7 +142,7 @@ func editMembership(t testing.TB, n *nodetest.Node, edit func(*datadir.Membershi
 
 // The old master returns after its successor is lost. It reports that the nodes reject its plans, and the user can
 // recover on it. Apps deployed by the successor keep running.
-func TestOvertaken(t *testing.T) {
+func TestSupersededMasterCanRecover(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 2, nodetest.Options{Log: true})
 	first, sub := c.Master(), c.Node(1)
@@ -174,7 +174,7 @@ func TestOvertaken(t *testing.T) {
 
 // A master that starts with an unfinished recovery request while another master leads discards the request, even if
 // it had already rebuilt its store.
-func TestOldOrder(t *testing.T) {
+func TestStaleRecoveryRequestIsDiscarded(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	standby := addStandby(c)
@@ -203,7 +203,7 @@ func TestOldOrder(t *testing.T) {
 }
 
 // Two of three masters are lost and the third is recovered. The two return and become voters again.
-func TestRecoverLastOfThree(t *testing.T) {
+func TestLastOfThreeMastersCanRecover(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	first, second, third := threeMasters(t, c)
@@ -229,7 +229,7 @@ func TestRecoverLastOfThree(t *testing.T) {
 }
 
 // On a master with corrupt files, recover names a master that has more data, and fails if no data remains.
-func TestRecoverDamaged(t *testing.T) {
+func TestDamagedMasterNamesOneWithMoreData(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	first, second, damaged := threeMasters(t, c)
@@ -260,7 +260,7 @@ func TestRecoverDamaged(t *testing.T) {
 }
 
 // Two disconnected masters were both recovered. When they meet, both report the conflict, and the user chooses one.
-func TestTwoHistories(t *testing.T) {
+func TestConflictingRecoveriesAreReported(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	first, second, third := threeMasters(t, c)

@@ -32,7 +32,7 @@ func eligible(t testing.TB, c *nodetest.Cluster, n *nodetest.Node) {
 
 // The cluster grows to three masters by itself and replaces a lost leader with a sub. The old leader returns as a
 // sub.
-func TestSelfRepair(t *testing.T) {
+func TestClusterReplacesALostMaster(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 4, nodetest.Options{Log: true, ReplaceAfter: 10 * time.Second}) // longer than a slow promotion
 	first, second, third, spare := c.Node(0), c.Node(1), c.Node(2), c.Node(3)
@@ -67,7 +67,7 @@ func TestSelfRepair(t *testing.T) {
 }
 
 // The number of masters goes to three, five, three and one during continuous writes. No acknowledged write is lost.
-func TestOneThreeFive(t *testing.T) {
+func TestResizingTheMastersLosesNoWrite(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 5, nodetest.Options{PairPatience: time.Hour}) // the test chooses which of the last two leaves
 	all := []*nodetest.Node{c.Node(0), c.Node(1), c.Node(2), c.Node(3), c.Node(4)}
@@ -143,7 +143,7 @@ func writeOn(t testing.TB, c *nodetest.Cluster) (stop func() (last string, write
 }
 
 // A promoted node that cannot join the store is demoted after a timeout, with the reason.
-func TestSeatNeverTaken(t *testing.T) {
+func TestMasterThatCannotJoinIsDemoted(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 2, nodetest.Options{Log: true, SeatLimit: time.Second})
 	m, sub := c.Master(), c.Node(1)

@@ -85,7 +85,7 @@ func TestAllMastersLost(t *testing.T) {
 }
 
 // A failed restore leaves no files, and an interrupted one can be repeated.
-func TestRestoreRefuses(t *testing.T) {
+func TestFailedRestoreLeavesNoFiles(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.New(t, 1)
 	key := recoveryKeyOf(t, c.Master())

@@ -13,9 +13,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestStreamsThroughAnotherMaster: whichever master is asked, the node's stream
+// Whichever master is asked, the node's stream
 // comes from the one that it is attached to.
-func TestStreamsThroughAnotherMaster(t *testing.T) {
+func TestStreamsAreRelayedBetweenMasters(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.New(t, 2)
 	second := c.AddMaster("second")
@@ -37,9 +37,9 @@ func TestStreamsThroughAnotherMaster(t *testing.T) {
 	stalled(t, conn, c.Node(1), id)
 }
 
-// TestStreamsAndALostNode: clients that read or wait are notified of the loss, and the other nodes' logs
+// Clients that read or wait are notified of the loss, and the other nodes' logs
 // continue.
-func TestStreamsAndALostNode(t *testing.T) {
+func TestStreamsReportALostNode(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 3)
 	conn := c.Master().API()
@@ -95,7 +95,7 @@ func TestStreamsAndALostNode(t *testing.T) {
 }
 
 // A node that sends no lines delays an app's log only until a timeout.
-func TestLogsOfASilentNode(t *testing.T) {
+func TestSilentNodeDoesNotBlockLogs(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.New(t, 2)
 	conn := c.Master().API()

@@ -167,7 +167,7 @@ func TestLogsAndExec(t *testing.T) {
 		eventually(t, "all lines, in order", func() error {
 			got, err := appLogs(t, conn, "farm", "", all)
 			if err == nil && !slices.Equal(got, want) {
-				err = fmt.Errorf("got %q", got)
+				err = fmt.Errorf("got %q, want %q", got, want)
 			}
 			return err
 		})

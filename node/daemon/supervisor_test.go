@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 )
 
-// TestMembershipScope: what a node does as a member ends with its membership, in an orderly
-// way and waited for, and the daemon goes on.
-func TestMembershipScope(t *testing.T) {
+// What a node does as a member ends with its membership, in an orderly
+// way and waited for, and the daemon keeps running.
+func TestMemberTasksStopWithTheMembership(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, scope := newSupervisor(), newMembershipScope()

@@ -37,8 +37,8 @@ func kindOf(err error) api.Kind {
 	return api.Classify(err).Kind
 }
 
-// TestEveryRouteWithEveryRole asks a running cluster. Names in the paths are of nothing, so that nothing is harmed.
-func TestEveryRouteWithEveryRole(t *testing.T) {
+// TestEveryRouteEnforcesEveryRole asks a running cluster. Names in the paths are of nothing, so that nothing is harmed.
+func TestEveryRouteEnforcesEveryRole(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.New(t, 1)
 	roles := map[rune]*client.HTTP{
@@ -277,8 +277,8 @@ func TestOperatorIsNotRoot(t *testing.T) {
 	}
 }
 
-// TestUserFromFirstToLast: keys and sessions follow their user, and the audit has all of it without a credential.
-func TestUserFromFirstToLast(t *testing.T) {
+// Keys and sessions follow their user, and the audit has all of it without a credential.
+func TestKeysAndSessionsFollowTheirUser(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 1)
 	root, ctx := c.Master().API(), t.Context()
