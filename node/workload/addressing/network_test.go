@@ -41,11 +41,11 @@ func instance(a workload.App, service string, slot int) workload.Instance {
 	return i
 }
 
-func TestNetwork(t *testing.T) {
+func TestNetworkListsNodesNetworksAndServices(t *testing.T) {
 	a := shop()
 	networks, services := addressing.Keys([]workload.App{a})
 	if got := strings.Join(networks, " ") + ", " + strings.Join(services, " "); got != "proxy shop/back shop/default, shop/board shop/db shop/metrics shop/web" {
-		t.Error(got)
+		t.Errorf("networks and services = %q, want proxy and those of shop, sorted", got)
 	}
 	r, err := addressing.Record{Range: topology.NetworkRanges()[0]}.Update([]string{"n-1", "n-2"}, networks, services)
 	if err != nil {
@@ -57,7 +57,7 @@ func TestNetwork(t *testing.T) {
 	}
 	for _, plan := range plans {
 		if full := r.Number(plan, nil); len(full) > 0 {
-			t.Error(full)
+			t.Errorf("Number left out %v, want a number for every instance", full)
 		}
 	}
 	n := r.Network([]addressing.Node{{ID: "n-2"}, {ID: "n-1"}, {ID: "n-3"}}, []workload.App{a}, plans)

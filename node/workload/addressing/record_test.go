@@ -61,7 +61,7 @@ func TestReleasedNumberIsNotReusedNext(t *testing.T) {
 	r, _ := addressing.Record{}.Update(nil, nil, []string{"a/x", "a/y"})
 	r, _ = r.Update(nil, nil, []string{"a/x", "b/y"})
 	if r.Services["b/y"] != topology.FirstService+2 {
-		t.Error(r.Services)
+		t.Errorf("service numbers = %v, want the third number for b/y", r.Services)
 	}
 }
 

@@ -24,7 +24,7 @@ type golden struct {
 	Files    []string `json:"files,omitempty"`
 }
 
-func TestApps(t *testing.T) {
+func TestSampleAppsLoadReproducibly(t *testing.T) {
 	files, err := filepath.Glob(apps + "/*.yaml")
 	if err != nil || len(files) < 14 {
 		t.Fatalf("%d files, %v", len(files), err)

@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestRulesAndSignals(t *testing.T) {
+func TestRulesAndSignalsAreRead(t *testing.T) {
 	r := load(t, compose.Options{}, "login", "me:secret", ".env", "MAX=5", "compose.yaml", `
 x-piccolo:
   timezone: Europe/Berlin
@@ -78,7 +78,7 @@ volumes:
 		{r.App.Requires().Format, 2},
 	} {
 		if diff := cmp.Diff(c[1], c[0]); diff != "" {
-			t.Error(diff)
+			t.Errorf("loaded settings (-want +got):\n%s", diff)
 		}
 	}
 	contains(t, texts(r.Warnings), "compose.yaml:22: services.dump.x-piccolo.rules.1: starts a container more often",
@@ -89,6 +89,6 @@ func TestCDINameIsNotCutAtAColon(t *testing.T) {
 	in := strings.NewReader(`{name: ai, services: {detect: {image: x, devices: ["nvidia.com/gpu=0:1"]}}}`)
 	_, err := compose.Load(t.Context(), compose.Options{Files: []string{"-"}, Stdin: in, Dir: t.TempDir()})
 	if err == nil || !strings.Contains(err.Error(), "a CDI device cannot have a target") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error that a CDI device cannot have a target", err)
 	}
 }

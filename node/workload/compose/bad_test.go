@@ -13,8 +13,8 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-// TestBadFiles has a file of messages for each file that is refused.
-func TestBadFiles(t *testing.T) {
+// TestBadFilesGetTheirRecordedErrors has a file of messages for each file that is refused.
+func TestBadFilesGetTheirRecordedErrors(t *testing.T) {
 	files, err := filepath.Glob(apps + "/bad/*.yaml")
 	if err != nil || len(files) < 25 {
 		t.Fatalf("%d files, %v", len(files), err)

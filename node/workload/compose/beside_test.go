@@ -7,8 +7,8 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-// TestWhoReachesWhom: services are placed together that name each other.
-func TestWhoReachesWhom(t *testing.T) {
+// Services are placed together that name each other.
+func TestLinkedServicesAreDetected(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", `services:
   depends: {image: a, depends_on: [db_main]}
   linked: {image: a, links: ["db_main:store"]}
@@ -38,8 +38,8 @@ configs: {scrape: {content: "targets: ['db_main:9187']"}}
 	}
 }
 
-// TestHostGateway: a service that reaches its own board by name is placed with the services on the host's network.
-func TestHostGateway(t *testing.T) {
+// A service that reaches its own board by name is placed with the services on the host's network.
+func TestHostGatewayPlacesServicesTogether(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", `services:
   hub: {image: a, network_mode: host}
   flows: {image: a, extra_hosts: ["host.docker.internal:host-gateway"]}

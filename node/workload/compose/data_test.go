@@ -12,7 +12,7 @@ import (
 
 func onBoard1(_, _ string) compose.Home { return compose.Home{Node: "board1", Here: true} }
 
-func TestProtections(t *testing.T) {
+func TestProtectionsAreRead(t *testing.T) {
 	r := load(t, compose.Options{Keep: onBoard1}, ".env", "N=2", "compose.yaml", `name: shop
 services:
   db:
@@ -46,11 +46,11 @@ state {"copies":2,"max_loss":"5s","backup":{"to":"nas"}}`
 	}
 	contains(t, texts(r.Warnings), "5: services.db.volumes: ./state is copied to a protected disk", "10: services.web.x-piccolo.backup: files are backed up while")
 	if notes := texts(r.Warnings); strings.Count(notes, "backed up while") != 1 || strings.Contains(notes, "./state is a host path") {
-		t.Error(notes)
+		t.Errorf("warnings = %s, want one about a live backup, and none that ./state is a host path", notes)
 	}
 }
 
-func TestMisspelledExtension(t *testing.T) {
+func TestMisspelledExtensionIsReported(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", `x-picollo: {}
 x-dns: {}
 services:
@@ -61,11 +61,11 @@ volumes:
 	const ignored = ": is ignored; did you mean x-piccolo?"
 	contains(t, texts(r.Warnings), "1: x-picollo"+ignored, "4: services.a.x-Piccolo"+ignored, "6: volumes.v.x-picolo"+ignored)
 	if len(r.Warnings) != 3 {
-		t.Error(texts(r.Warnings))
+		t.Errorf("warnings = %s, want 3", texts(r.Warnings))
 	}
 }
 
-func TestRefusedProtections(t *testing.T) {
+func TestInvalidProtectionsAreRefused(t *testing.T) {
 	const copies = "x-piccolo: {copies: 1}"
 	for _, c := range []struct{ service, volume, want string }{
 		{"", "x-piccolo: {copies: 3}", "5: volumes.v.x-piccolo.copies: must be 0, 1 or 2"},
@@ -99,7 +99,7 @@ volumes: {v: {}}`)}, "3: services.b.x-piccolo.copies: differs from that of servi
 }
 
 // A service follows its volume on a file server only if that cannot give a single writer a rival.
-func TestFileServerVolumes(t *testing.T) {
+func TestFileServerVolumeKeepsASingleWriter(t *testing.T) {
 	for _, c := range []struct{ service, volume, want string }{
 		{"volumes: ['v:/v']", "", "moves exclusive 1s"},
 		{"volumes: ['v:/v:ro']", "", "moves 1s"},
@@ -123,7 +123,7 @@ func TestFileServerVolumes(t *testing.T) {
 	}
 }
 
-func TestUnpinnedBindMounts(t *testing.T) {
+func TestUnpinnedBindMountKeepsItsEarlierPath(t *testing.T) {
 	earlier := func(_, _ string) compose.Home {
 		return compose.Home{Paths: map[string]string{"/data": "/srv/first/data"}}
 	}

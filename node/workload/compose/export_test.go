@@ -29,7 +29,7 @@ func roundTrip(t *testing.T, app workload.App) string {
 	return text
 }
 
-func TestExportOfEveryFile(t *testing.T) {
+func TestEveryFileSurvivesAnExport(t *testing.T) {
 	runtest.Slow(t)
 	var files []string
 	for _, pattern := range []string{"apps/*.yaml", "*/compose.yaml", "export/*.yaml", "released/*/shop.yaml"} {
@@ -53,7 +53,7 @@ func TestExportOfEveryFile(t *testing.T) {
 	}
 }
 
-func TestExportOfReleasedRevisions(t *testing.T) {
+func TestReleasedRevisionsSurviveAnExport(t *testing.T) {
 	files, _ := filepath.Glob("../../../testdata/released/*/expected/app-history-*.json")
 	if len(files) < 3 {
 		t.Fatalf("found only %v", files)
@@ -69,7 +69,7 @@ func TestExportOfReleasedRevisions(t *testing.T) {
 	}
 }
 
-func TestDiff(t *testing.T) {
+func TestDiffListsChangedValues(t *testing.T) {
 	load := func(services string) workload.App {
 		in := strings.NewReader("name: shop\nservices: " + services)
 		r, err := compose.Load(t.Context(), compose.Options{Files: []string{"-"}, Stdin: in, Dir: t.TempDir()})
@@ -88,7 +88,7 @@ func TestDiff(t *testing.T) {
 		{Key: "services.web.image", From: "web:1", To: "web:2"},
 	}
 	if diff := cmp.Diff(want, compose.Diff(from, to)); diff != "" {
-		t.Error(diff)
+		t.Errorf("differences (-want +got):\n%s", diff)
 	}
 	if got := compose.Diff(to, to); got == nil || len(got) > 0 {
 		t.Errorf("an app differs from itself: %#v", got)

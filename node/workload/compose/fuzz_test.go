@@ -38,8 +38,8 @@ func FuzzLoad(f *testing.F) {
 	})
 }
 
-// TestTakenIsValid draws services out of parts that are good each for itself.
-func TestTakenIsValid(t *testing.T) {
+// TestAcceptedAppIsValid draws services out of parts that are good each for itself.
+func TestAcceptedAppIsValid(t *testing.T) {
 	parts := []string{
 		"ports: ['80:80', '53:53/udp']", "ports: ['8000-8002:9000-9002']", "expose: [80, '81-82/udp']", "network_mode: host", "networks: [one]",
 		"volumes: [vol:/data, /etc/localtime:/etc/localtime:ro]", "tmpfs: /tmp", "tmpfs: ['/run:size=1m']", "devices: [/dev/ttyUSB0]",

@@ -47,9 +47,9 @@ volumes:
 	}
 }
 
-// TestAddressesOfOneBoard: who publishes a port at 127.0.0.1 is asked on that board, as
+// Who publishes a port at 127.0.0.1 is asked on that board, as
 // with Docker Compose, so the service stays there.
-func TestAddressesOfOneBoard(t *testing.T) {
+func TestNodeSpecificAddressPinsTheService(t *testing.T) {
 	const file = `services:
   here: {image: a, ports: ["127.0.0.1:8123:8080"]}
   here6: {image: a, ports: ["[::1]:8124:8080"]}
@@ -70,17 +70,17 @@ func TestAddressesOfOneBoard(t *testing.T) {
 		"services.here6.ports",
 		"services.other.ports: only a node with the address 192.0.2.7 can run")
 	if len(r.Warnings) != 3 {
-		t.Error(got)
+		t.Errorf("warnings = %s, want 3", got)
 	}
 	r = load(t, compose.Options{}, "compose.yaml", file)
 	if got := texts(r.Warnings); !strings.Contains(got, "services.here.ports: 127.0.0.1 refers to whichever node runs the service; set x-piccolo: {pin: NODE}") {
-		t.Error(got)
+		t.Errorf("warnings = %s, want one that suggests a pin for 127.0.0.1", got)
 	}
 }
 
-// TestDirsOfTheFirstTime: a directory of this board is made for a service that is new, and
+// A directory of this board is made for a service that is new, and
 // not for one that has had it: its disk may be missing.
-func TestDirsOfTheFirstTime(t *testing.T) {
+func TestDirsAreCreatedOnlyForANewService(t *testing.T) {
 	const file = `services:
   had: {image: a, volumes: ['/no/such/had:/data']}
   first: {image: a, volumes: ['/no/such/first:/data']}
@@ -93,9 +93,9 @@ func TestDirsOfTheFirstTime(t *testing.T) {
 	}
 }
 
-// TestFilesStayWhoeverDeploys: a service that has files on a board stays with them, also
+// A service that has files on a board stays with them, also
 // where it is deployed from a machine without the board's address or device.
-func TestFilesStayWhoeverDeploys(t *testing.T) {
+func TestServiceStaysWithItsFilesOnARemoteDeploy(t *testing.T) {
 	const file = `services:
   address: {image: a, volumes: ['./data:/data'], ports: ["192.0.2.7:8127:8080"]}
   device: {image: a, volumes: ['./data:/data'], devices: [/dev/no-such-thing]}

@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-func TestHooks(t *testing.T) {
+func TestHooksAreRead(t *testing.T) {
 	r := load(t, compose.Options{Env: map[string]string{"FROM": "shell"}}, "base.yaml", `
 services:
   base:
@@ -51,11 +51,11 @@ secrets: {token: {external: true}}
 	}, nil)
 	contains(t, fmt.Sprint(pinned.Services[0].Spec.Images(), s.Images()), "[a tools:latest@sha256:1] [a tools]")
 	if hidden := fmt.Sprint(r.App.Redacted()); strings.Contains(hidden, "hunter2") || r.App.Instance(r.App.Services[0]).Requires().Format != 4 {
-		t.Errorf("got %s", hidden)
+		t.Errorf("redacted app = %s, want no password, and an instance that requires format 4", hidden)
 	}
 }
 
-func TestInvalidHooks(t *testing.T) {
+func TestInvalidHooksAreRefused(t *testing.T) {
 	for keys, want := range map[string]string{
 		`pre_start: [{user: root}]`:                                   "pre_start: hook 1: needs a command",
 		`post_start: [{command: []}]`:                                 "post_start: hook 1: needs a command",

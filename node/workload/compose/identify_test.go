@@ -41,17 +41,17 @@ func TestProjectIsFound(t *testing.T) {
 }
 
 // Names are also read from a project that cannot be deployed.
-func TestIdentify(t *testing.T) {
+func TestIdentifyReadsNamesOfAnInvalidProject(t *testing.T) {
 	dir := project(t, ".env", "N=home", "more.yaml", "name: other\nservices: {db: {container_name: pg}}",
 		"compose.yaml", "name: ${N}_lab\ninclude: [more.yaml]\nservices: {My_HA: {container_name: '${N}assistant', uts: host, image: '${I:?}'}, x: {container_name: db, profiles: [p]}}")
 	id, err := compose.Identify(compose.Options{Dir: dir})
 	want := map[string]string{"My_HA": "my-ha", "my-ha": "my-ha", "homeassistant": "my-ha", "db": "db", "pg": "db", "x": "x"}
 	if err != nil || id.App != "home-lab" || !maps.Equal(id.Services, want) {
-		t.Errorf("got %+v, %v", id, err)
+		t.Errorf("Identify = %+v, %v; want home-lab with the services %v", id, err, want)
 	}
 }
 
-func TestSelectedServices(t *testing.T) {
+func TestSelectionNarrowsTheProject(t *testing.T) {
 	dir := project(t, "Dockerfile", "FROM scratch", "compose.yaml", `services:
   db: {image: x, configs: [c]}
   my_web: {image: x, depends_on: [db]}
@@ -74,11 +74,11 @@ configs: {c: {content: x}}`)
 	refused(t, compose.Options{Dir: dir, Services: []string{"wbe"}}, "service or file wbe not found", "db, my_web, other, tool")
 }
 
-func TestRawEnvFile(t *testing.T) {
+func TestRawEnvFileIsReadLiterally(t *testing.T) {
 	const file = "services: {web: {image: x, env_file: [{path: raw.env, format: raw}]}}"
 	r := load(t, compose.Options{Env: map[string]string{"FROM": "env"}}, "compose.yaml", file, "raw.env", "\ufeffA=$b \"c\" # d \n  # c\n  B= x\r\nFROM\nNONE\nE=\n\n")
 	if got := service(t, r, "web").Spec.Env; !maps.Equal(got, map[string]string{"A": `$b "c" # d `, "B": " x", "E": "", "FROM": "env"}) {
-		t.Errorf("got %q", got)
+		t.Errorf("environment = %q, want the values exactly as written", got)
 	}
 	r = load(t, compose.Options{}, "raw.env", "A=$a\nB=raw\nC=raw", "plain.env", "B=${A}", "compose.yaml",
 		"services: {web: {image: x, environment: {C: own}, env_file: [{path: raw.env, format: raw}, plain.env, {path: none, required: false}]}}")

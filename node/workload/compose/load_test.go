@@ -71,7 +71,7 @@ func texts(all []compose.Finding) string {
 	return b.String()
 }
 
-func TestFilesOfAProject(t *testing.T) {
+func TestFilesOfAProjectAreMerged(t *testing.T) {
 	dir := project(t,
 		"compose.yml", "services:\n  web:\n    image: web:${TAG}\n    env_file: web.env\n    extends: {file: base.yaml, service: base}\ninclude: [more/compose.yaml]\n",
 		"docker-compose.yml", "services: {other: {image: x}}",
@@ -90,7 +90,7 @@ func TestFilesOfAProject(t *testing.T) {
 		t.Errorf("unexpected spec of web: %+v", web)
 	}
 	if image := service(t, r, "cache").Spec.Image; image != "cache:8" {
-		t.Error(image)
+		t.Errorf("image of cache = %q, want cache:8", image)
 	}
 	contains(t, texts(r.Warnings),
 		"compose.yml: is used instead of docker-compose.yml in the same directory\n",
@@ -99,7 +99,7 @@ func TestFilesOfAProject(t *testing.T) {
 	)
 }
 
-func TestNameOfAnApp(t *testing.T) {
+func TestAppNameFollowsItsPrecedence(t *testing.T) {
 	const file = "services: {web: {image: a}}"
 	for _, c := range []struct {
 		o    compose.Options
@@ -118,7 +118,7 @@ func TestNameOfAnApp(t *testing.T) {
 	}
 }
 
-func TestLogsAndMetrics(t *testing.T) {
+func TestLogsAndMetricsAreRead(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", `x-piccolo: {logs: {to: loki, url: "http://h:3100", secret: login}}
 services:
   web: {image: a, x-piccolo: {metrics: 9100}}
@@ -131,14 +131,14 @@ services:
 	}
 }
 
-func TestStandardInput(t *testing.T) {
+func TestFileIsReadFromStandardInput(t *testing.T) {
 	r := load(t, compose.Options{Dir: project(t, ".keep", ""), Files: []string{"-"}, Stdin: strings.NewReader("services: {web: {image: a, attach: true}}")})
 	if len(r.App.Services) != 1 || !strings.HasPrefix(texts(r.Warnings), "standard input:1: services.web.attach: ") {
 		t.Errorf("result = %+v, want 1 service and a warning about attach in standard input", r)
 	}
 }
 
-func TestProfiles(t *testing.T) {
+func TestProfilesSelectServices(t *testing.T) {
 	const file = "services:\n  web: {image: a}\n  debug: {image: b, profiles: [debug], uts: host}\n"
 	if r := load(t, compose.Options{}, "compose.yaml", file); len(r.App.Services) != 1 {
 		t.Errorf("services = %+v, want 1", r.App.Services)
@@ -149,14 +149,14 @@ func TestProfiles(t *testing.T) {
 	}
 }
 
-func TestVariableWithoutValue(t *testing.T) {
+func TestUnsetVariableCausesAWarning(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", "services:\n  web:\n    image: a\n    user: \"$NOBODY\"\n    hostname: ${H:-h}\n")
 	if got, want := texts(r.Warnings), "compose.yaml:4: variable NOBODY is not set: defaulting to an empty string\n"; got != want {
 		t.Errorf("warnings = %q, want %q", got, want)
 	}
 }
 
-func TestRestart(t *testing.T) {
+func TestRestartPoliciesAreConverted(t *testing.T) {
 	for line, want := range map[string]workload.Restart{
 		"":                        {Policy: workload.RestartAlways},
 		`restart: "no"`:           {Policy: workload.RestartNo},
@@ -174,8 +174,8 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// TestLimitOfProcesses: no limit is another thing than none that is named.
-func TestLimitOfProcesses(t *testing.T) {
+// No limit is another thing than none that is named.
+func TestUnlimitedProcessesDifferFromTheDefault(t *testing.T) {
 	for line, want := range map[string]int64{
 		"":               0,
 		"pids_limit: 0":  0,
@@ -193,7 +193,7 @@ func TestLimitOfProcesses(t *testing.T) {
 	}
 }
 
-func TestExtension(t *testing.T) {
+func TestExtensionKeysAreApplied(t *testing.T) {
 	const file = "services:\n  web:\n    image: a\n    volumes: [vol:/v]\n    x-piccolo:\n      "
 	for line, good := range map[string]func(workload.Service) bool{
 		"exclusive: true":            func(s workload.Service) bool { return s.Exclusive },
@@ -215,7 +215,7 @@ func TestExtension(t *testing.T) {
 	}
 }
 
-func TestConstraints(t *testing.T) {
+func TestConstraintsAreConverted(t *testing.T) {
 	for text, want := range map[string]workload.Constraint{
 		"node.labels.zone==roof":         {Key: "node.labels.zone", Value: "roof"},
 		"node.labels.zone != roof":       {Key: "node.labels.zone", Value: "roof", Not: true},
@@ -237,7 +237,7 @@ func TestConstraints(t *testing.T) {
 	}
 }
 
-func TestBindsOfTheProject(t *testing.T) {
+func TestRelativeBindsResolveInTheProject(t *testing.T) {
 	dir := project(t, "compose.yaml", "services:\n  web:\n    image: a\n    volumes: ['./conf:/conf', './data:/data', '.:/all', '/etc/localtime:/etc/localtime']\n", "conf", "x")
 	r := load(t, compose.Options{Dir: dir})
 	mounts := service(t, r, "web").Spec.Mounts
@@ -245,7 +245,7 @@ func TestBindsOfTheProject(t *testing.T) {
 		t.Errorf("mounts = %+v, want conf in the project first, and CreatePath on the second only", mounts)
 	}
 	if len(r.Warnings) != 3 || !strings.Contains(texts(r.Warnings), "./conf refers to "+dir+"/conf on the node that runs the service") {
-		t.Error(texts(r.Warnings))
+		t.Errorf("warnings = %s, want 3, one of them about ./conf", texts(r.Warnings))
 	}
 }
 
@@ -274,7 +274,7 @@ volumes: {data: {}}
 	}
 }
 
-func TestFilesForTheCluster(t *testing.T) {
+func TestSecretsAndConfigsGetNamesAndModes(t *testing.T) {
 	r := load(t, compose.Options{Env: map[string]string{"PASS": "word"}}, "compose.yaml", `services:
   web: {image: a, secrets: [own, pass, theirs], configs: [text, {source: own, target: etc/own, mode: 0640}]}
 secrets:
@@ -301,21 +301,21 @@ configs:
 	}
 }
 
-func TestJobs(t *testing.T) {
+func TestAwaitedJobRestartsOnlyOnFailure(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", `services:
   web: {image: a, depends_on: {job: {condition: service_completed_successfully}, loop: {condition: service_completed_successfully}}}
   job: {image: a}
   loop: {image: a, restart: always}
 `)
 	if got := service(t, r, "job").Spec.Restart.Policy; got != workload.RestartOnFailure {
-		t.Error(got)
+		t.Errorf("restart policy of job = %q, want on-failure", got)
 	}
 	if !strings.Contains(texts(r.Warnings), "services.loop.restart: the service always restarts, but") {
-		t.Error(texts(r.Warnings))
+		t.Errorf("warnings = %s, want one that loop always restarts", texts(r.Warnings))
 	}
 }
 
-func TestLoggingOptions(t *testing.T) {
+func TestLoggingOptionsAreKeptOrReported(t *testing.T) {
 	const file = `services:
   kept: {image: a, logging: {driver: journald, options: {tag: x, max-size: 10m}}}
   left: {image: a, logging: {driver: json-file, options: {tag: x, max-size: "-1", max-file: "3"}}}
@@ -364,12 +364,12 @@ func TestTakenAsComposeDoes(t *testing.T) {
 	}
 	got := texts(r.Warnings)
 	if len(r.Warnings) != 2 || !strings.Contains(got, "services.web.memswap_limit: is not supported and is ignored; mem_limit still applies") || !strings.Contains(got, "services.web.device_cgroup_rules") {
-		t.Error(got)
+		t.Errorf("warnings = %s, want one each about memswap_limit and device_cgroup_rules", got)
 	}
 }
 
-// TestBuilds: an unnamed image is always built, and a named one only on request.
-func TestBuilds(t *testing.T) {
+// An unnamed image is always built, and a named one only on request.
+func TestNamedImageIsBuiltOnlyOnRequest(t *testing.T) {
 	dir := project(t, "src/Containerfile", "FROM a\n", "compose.yaml", `services:
   plain: {build: ./src, platform: linux/arm64}
   named: {build: {context: src, args: {A: "1", B: }, cache_from: [x]}, image: app:1}
@@ -416,13 +416,13 @@ func TestBuildsThatAreNotDone(t *testing.T) {
 	dir := project(t, "compose.yaml", "services: {a: {image: 'app:1', build: {context: ., dockerfile_inline: FROM a, ssh: [default], privileged: true}}}")
 	r := load(t, compose.Options{Dir: dir})
 	if got := texts(r.Warnings); len(r.Warnings) != 1 || !strings.Contains(got, "services.a.build: is ignored without `piccolo deploy --build`") {
-		t.Error(got)
+		t.Errorf("warnings = %s, want only that the build of a is ignored", got)
 	}
 	refused(t, compose.Options{Dir: dir, Build: true}, "services.a.build.ssh: is not supported")
 }
 
-// TestNothingWithinBraces: a value that is left out is the same there as on a line of its own.
-func TestNothingWithinBraces(t *testing.T) {
+// A value that is left out is the same there as on a line of its own.
+func TestOmittedValueMeansTheSameInFlowStyle(t *testing.T) {
 	r := load(t, compose.Options{Env: map[string]string{"TOKEN": "abc"}}, "compose.yaml",
 		"services: {a: {image: x, volumes: ['data:/data'], environment: {TOKEN: , EMPTY: ''}}}\nvolumes: {data: }\n")
 	if env := service(t, r, "a").Spec.Env; env["TOKEN"] != "abc" || env["EMPTY"] != "" || len(env) != 2 {
@@ -474,7 +474,7 @@ volumes: {vol: }
 		t.Errorf("to be made: %q", r.Dirs)
 	}
 	if want := "compose.yaml:2: services.here.volumes: ./data is a host path, so the service stays with its files, which are on board1 unless they were moved"; !strings.Contains(texts(r.Warnings), want) {
-		t.Error(texts(r.Warnings))
+		t.Errorf("warnings = %s, want one that the service stays with ./data", texts(r.Warnings))
 	}
 }
 

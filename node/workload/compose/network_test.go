@@ -7,7 +7,7 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-func TestNetworkModes(t *testing.T) {
+func TestNetworkModesAreConverted(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", `services:
   plain: {image: a, network_mode: bridge, container_name: known}
   other: {image: a, links: ["plain:old"]}
@@ -22,8 +22,8 @@ func TestNetworkModes(t *testing.T) {
 	}
 }
 
-// TestSharedNetwork: a service may use the network of another one, as behind a VPN.
-func TestSharedNetwork(t *testing.T) {
+// A service may use the network of another one, as behind a VPN.
+func TestServiceCanShareAnothersNetwork(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", `services:
   my_vpn: {image: a, container_name: gluetun, ports: ["8080:8080"], tmpfs: ["/t:noexec,size=1m"]}
   client: {image: a, network_mode: "service:my_vpn", environment: {DB: "db:5432"}}
@@ -56,8 +56,8 @@ func TestSharedNetwork(t *testing.T) {
 	)
 }
 
-// TestNamesOfNoHost: an alias that no resolver can have is not given to one.
-func TestNamesOfNoHost(t *testing.T) {
+// An alias that no resolver can have is not given to one.
+func TestInvalidAliasIsIgnored(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", "services: {web: {image: a, container_name: 'My Shöp', command: \"echo\u00a0once\", networks: {default: {aliases: [shop]}}, ports: [{target: 53, protocol: UDP}]}}")
 	web := service(t, r, "web").Spec
 	if got := strings.Join(web.Networks[0].Aliases, "+"); got != "shop" || web.Ports[0].Protocol != "udp" {
@@ -66,8 +66,8 @@ func TestNamesOfNoHost(t *testing.T) {
 	contains(t, texts(r.Warnings), `"My Shöp" is not a valid hostname`, "services.web.command: contains a non-breaking space")
 }
 
-// TestGateways: the router of a home network may have any address.
-func TestGateways(t *testing.T) {
+// The router of a home network may have any address.
+func TestGatewayMayHaveAnyAddress(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", `services:
   dns: {image: a, networks: {lan: {ipv4_address: 192.168.1.5}}}
 networks:
@@ -78,8 +78,8 @@ networks:
 	}
 }
 
-// TestValuesThatChangeNothing: a key that is not supported may say what is so anyway.
-func TestValuesThatChangeNothing(t *testing.T) {
+// A key that is not supported may say what is so anyway.
+func TestUnsupportedKeyMayHaveItsDefault(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", `services:
   web: {image: a, userns_mode: host, cgroup: private, runtime: runc, networks: {n: , lan: {ipv4_address: 192.168.1.250}}}
 networks:
@@ -93,8 +93,8 @@ networks:
 	}
 }
 
-// TestPortsOfOwnNode: mode: host is Compose's word for a port of the service's own nodes.
-func TestPortsOfOwnNode(t *testing.T) {
+// TestHostModePublishesOnTheServicesNodes: mode: host is Compose's word for a port of the service's own nodes.
+func TestHostModePublishesOnTheServicesNodes(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", `services:
   web: {image: a, ports: ["80:80", {target: 81, published: "81", mode: host}, {target: 82, published: "82", mode: ingress}]}
 `)
@@ -105,7 +105,7 @@ func TestPortsOfOwnNode(t *testing.T) {
 	}
 }
 
-func TestHiddenDomains(t *testing.T) {
+func TestAppNameThatHidesADomainIsReported(t *testing.T) {
 	for app, want := range map[string]bool{"tv": true, "shop": false} {
 		r := load(t, compose.Options{}, "compose.yaml", "name: "+app+"\nservices: {plex: {image: a}, sonarr: {image: a}}")
 		if got := strings.Contains(texts(r.Warnings), "plex."+app+" resolves to the service"); got != want {

@@ -28,7 +28,7 @@ func aligned(t *testing.T, r compose.Result, app workload.App) string {
 	return text
 }
 
-func TestAlign(t *testing.T) {
+func TestAlignMakesTheTextMatchTheApp(t *testing.T) {
 	const file = `# My shop.
 x-common: &common
   restart: always
@@ -76,14 +76,14 @@ configs:
 				c.later(&r.App.Services[0])
 			}
 			if diff := cmp.Diff(strings.NewReplacer(c.want...).Replace(file), aligned(t, r, r.App)); diff != "" {
-				t.Error(diff)
+				t.Errorf("aligned file (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
 // A client can store any text with an app, but cannot make the editor show something other than what runs.
-func TestAlignOfAnotherFile(t *testing.T) {
+func TestAlignNeverShowsAnotherApp(t *testing.T) {
 	app := load(t, compose.Options{}, "compose.yaml", "services: {web: {image: nginx}}").App
 	aligned(t, compose.Result{Text: "services: {web: {image: other, privileged: true}, more: {image: other}}"}, app)
 	for _, text := range []string{"", "[", "text", "a: &a [*a]", "a: 1\n---\nb: 2"} {
@@ -93,7 +93,7 @@ func TestAlignOfAnotherFile(t *testing.T) {
 	}
 }
 
-func TestAlignOfEveryFile(t *testing.T) {
+func TestEveryFileCanBeAligned(t *testing.T) {
 	runtest.Slow(t)
 	files, _ := filepath.Glob("../../../testdata/apps/*.yaml")
 	env := map[string]string{"GRAFANA_PASSWORD": "secret", "NEXTCLOUD_DB_PASSWORD": "secret"}

@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-func TestProbesAndSecretVariables(t *testing.T) {
+func TestProbesAndSecretVariablesAreRead(t *testing.T) {
 	r := load(t, compose.Options{}, "token", "hunter2", "compose.yaml", `
 services:
   web:
@@ -25,12 +25,12 @@ secrets: {token: {file: token}}
 	text := roundTrip(t, r.App)
 	contains(t, text, "TOKEN: my-shop_token", "PASSWORD: shared", "interval: 2s")
 	if strings.Contains(text, "hunter2") || len(r.App.Readers(workload.KindSecret, "shared")) != 1 || r.App.Requires().Format != 3 {
-		t.Errorf("got %+v:\n%s", r.App, text)
+		t.Errorf("app = %+v, want format 3, one reader of shared, and no password in:\n%s", r.App, text)
 	}
 	contains(t, fmt.Sprint(r.App.Redacted().Services[0].Spec.Live.Test), "hidden")
 }
 
-func TestInvalidProbesAndSecretVariables(t *testing.T) {
+func TestInvalidProbesAndSecretVariablesAreRefused(t *testing.T) {
 	for keys, want := range map[string]string{
 		`healthcheck: {test: "true"}, x-piccolo: {probes: {live: {tcp: 80}}}`: "x-piccolo.probes: live: cannot be combined with healthcheck",
 		`network_mode: none, x-piccolo: {probes: {live: {tcp: 80}}}`:          "use command",
@@ -48,9 +48,9 @@ func TestInvalidProbesAndSecretVariables(t *testing.T) {
 	}
 }
 
-func TestOneLetterVolumeInLongSyntax(t *testing.T) {
+func TestOneLetterVolumeLoadsInLongSyntax(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", "services: {web: {image: a, volumes: [{type: volume, source: d, target: /data}]}}\nvolumes: {d: {}}")
 	if m := service(t, r, "web").Spec.Mounts[0]; m.Source != "d" || m.Target != "/data" {
-		t.Errorf("got %+v", m)
+		t.Errorf("mount = %+v, want the volume d at /data", m)
 	}
 }

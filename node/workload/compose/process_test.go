@@ -36,8 +36,8 @@ func TestEmptyCommandAndEntrypoint(t *testing.T) {
 	}
 }
 
-// TestSwarmTemplates: a node fills in the placeholders that it knows, and leaves a program's own templates alone.
-func TestSwarmTemplates(t *testing.T) {
+// A node fills in the placeholders that it knows, and leaves a program's own templates alone.
+func TestOnlyKnownSwarmTemplatesAreExpanded(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", `name: agents
 services:
   agent:

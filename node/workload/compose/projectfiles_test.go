@@ -31,7 +31,7 @@ func mounting(t *testing.T, volumes string, past compose.Past) compose.Options {
 	return compose.Options{Dir: dir, Past: func(string) compose.Past { return past }}
 }
 
-func TestProjectFiles(t *testing.T) {
+func TestProjectMountsBecomeUploadsOrOwnPaths(t *testing.T) {
 	earlier := func(source string, readOnly bool) compose.Past {
 		mounts := []workload.Mount{{Type: workload.MountBind, Source: source, Target: "/c", ReadOnly: readOnly}}
 		return compose.Past{Services: []workload.Service{{Name: "web", Spec: workload.ContainerSpec{Mounts: mounts}}}}
@@ -161,14 +161,14 @@ func TestWritablePathIsCompleteAndKeepsItsDelivery(t *testing.T) {
 	runtest.OK(t, os.Symlink("/run/mysql.sock", o.Dir+"/conf/link"))
 	r := load(t, o)
 	if got := r.Writable[0].Files.Paths(); !slices.Equal(got, []string{".", ".git", ".git/refs", "a", "link", "sub", "sub/b"}) {
-		t.Errorf("got %q", got)
+		t.Errorf("paths = %q, want ., .git, .git/refs, a, link, sub and sub/b", got)
 	}
 	r.Deliver(r.Writable[0], "abc-1", true, "")
 	roundTrip(t, r.App)
 	past := deployed(r)
 	past.Current = map[string]string{ownSpace + "conf": past.Services[0].Spec.Secrets[0].Name}
 	if diff := cmp.Diff(past.Services, load(t, mounting(t, "./conf:/c", past)).App.Clone().Services); diff != "" {
-		t.Error(diff)
+		t.Errorf("the services changed (-before +after):\n%s", diff)
 	}
 }
 
@@ -211,7 +211,7 @@ func TestPartialProjectKeepsItsUploads(t *testing.T) {
 	o.Past = func(string) compose.Past { return past }
 	runtest.OK(t, os.RemoveAll(o.Dir+"/conf"))
 	if diff := cmp.Diff(past.Services, load(t, o).App.Clone().Services); diff != "" {
-		t.Error(diff)
+		t.Errorf("the services changed (-before +after):\n%s", diff)
 	}
 }
 
@@ -225,7 +225,7 @@ func staysOnHost(t *testing.T, o compose.Options, rel, why string) {
 	o.Past = func(string) compose.Past { return compose.Past{Services: r.App.Services} }
 	awaited := func(m workload.Mount) bool { return m.Source == filepath.Join(o.Dir, rel) && !m.CreatePath }
 	if mounts := r.App.Services[0].Spec.Mounts; !slices.ContainsFunc(mounts, awaited) {
-		t.Errorf("%s: got %+v", rel, mounts)
+		t.Errorf("%s: mounts = %+v, want the host path without CreatePath", rel, mounts)
 	}
 	if diff := cmp.Diff(r.App, load(t, o).App); diff != "" {
 		t.Errorf("%s: the next deploy differs: %s", rel, diff)
@@ -244,7 +244,7 @@ func TestWhatCannotBeUploadedIsAHostPath(t *testing.T) {
 	staysOnHost(t, o, "data", "./data is a symbolic link that leaves the project")
 }
 
-func TestRefusedProjectFiles(t *testing.T) {
+func TestUnsuitableProjectFilesAreRefused(t *testing.T) {
 	before := compose.Past{Services: load(t, mounting(t, "./conf:/c:ro", compose.Past{})).App.Services}
 	refused(t, mounting(t, "./large:/c:ro", before), "compose.yaml:1", "cannot upload ./large", "256 KiB")
 	o := mounting(t, "./up:/c:ro", before)

@@ -17,9 +17,9 @@ func utf16(text string) string {
 	return b.String()
 }
 
-// TestTextOfAFile: a file is read however it was saved, or the error says what is
+// A file is read however it was saved, or the error says what is
 // the matter with it, and where.
-func TestTextOfAFile(t *testing.T) {
+func TestFileInAnyEncodingIsReadOrExplained(t *testing.T) {
 	const good = "services:\n  web:\n    image: a\n"
 	for name, c := range map[string]struct{ content, want string }{
 		"as it is":          {good, ""},
@@ -73,8 +73,8 @@ func TestErrorNamesIncludedFile(t *testing.T) {
 	}
 }
 
-// TestVariablesInOtherEncodings: what Windows saves is read whole, or refused with the way to save it.
-func TestVariablesInOtherEncodings(t *testing.T) {
+// What Windows saves is read whole, or refused with the way to save it.
+func TestEnvFileInAnyEncodingIsReadOrExplained(t *testing.T) {
 	const file = "services:\n  web:\n    image: web:1\n    env_file: web.env\n    environment: {PLACE: \"$PLACE\"}\n"
 	for name, c := range map[string]struct{ dotEnv, envFile, wrong string }{
 		"UTF-8":             {"PLACE=Köln", "FOOD=Käse", ""},
@@ -106,8 +106,8 @@ func TestVariablesInOtherEncodings(t *testing.T) {
 	}
 }
 
-// TestVolumesOfOneLetter: they are no drives of Windows.
-func TestVolumesOfOneLetter(t *testing.T) {
+// They are no drives of Windows.
+func TestOneLetterVolumeIsNotAWindowsDrive(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", "services: {web: {image: a, volumes: ['d:/data', 'e:/etc/e:ro']}}\nvolumes: {d: , e: }\n")
 	mounts := service(t, r, "web").Spec.Mounts
 	if len(mounts) != 2 || mounts[0].Source != "d" || mounts[0].Target != "/data" || mounts[1].Source != "e" || mounts[1].Target != "/etc/e" || !mounts[1].ReadOnly {

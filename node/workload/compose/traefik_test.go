@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-func TestTraefikLabels(t *testing.T) {
+func TestTraefikLabelsGetAReplacementHint(t *testing.T) {
 	const (
 		rule   = "traefik.http.routers.r.rule: 'Host(`a.test`)', "
 		socket = "volumes: ['/var/run/docker.sock:/s:ro']"
@@ -43,7 +43,7 @@ func TestTraefikLabels(t *testing.T) {
 		}
 		got := hint(c.keys)
 		if !strings.HasSuffix(got, c.want) || c.want == "" && got != "" {
-			t.Errorf("%+v: got %q", c, got)
+			t.Errorf("%+v: got %q, want the suffix %q", c, got, c.want)
 		}
 		if line := regexp.MustCompile(`x-piccolo: \{.*\}`).FindString(got); line != "" && hint(line) != "" {
 			t.Errorf("the warning remains with %s", line)

@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-func TestHosts(t *testing.T) {
+func TestHostsAreReadWithTheirPorts(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", `services:
   exposed: {image: a, expose: ["3000"], x-piccolo: {host: Blog.Example.org.}}
   published: {image: a, ports: ["81:8080", "8080", "53:53/udp"], x-piccolo: {host: shop, certificate: shop-tls}}
@@ -42,7 +42,7 @@ func TestHosts(t *testing.T) {
 	}
 }
 
-func TestPasswordsFromProject(t *testing.T) {
+func TestPasswordsCanComeFromTheProject(t *testing.T) {
 	r := load(t, compose.Options{}, "users", "ann:x", "compose.yaml",
 		"services: {a: {image: a, ports: ['81:80'], x-piccolo: {host: a, basic_auth: users}}}\nsecrets: {users: {file: users}}")
 	if len(r.Files) != 1 || len(r.App.Renamed(workload.KindSecret, r.Files[0].Name, "stored").Uses(workload.KindSecret, "stored")) != 1 {

@@ -31,7 +31,7 @@ func convert(t *testing.T, text string, skip ...string) (Result, error) {
 	return Convert(t.Context(), []File{{"in.yaml", []byte(text)}}, Options{Skip: skip})
 }
 
-func TestConvert(t *testing.T) {
+func TestConversionMatchesItsGoldenFile(t *testing.T) {
 	r, err := convert(t, shop(t))
 	runtest.OK(t, err)
 	got := fmt.Sprintf("%s\n%v\n\n%s\n", r.Compose, &compose.Error{Findings: r.Notes}, strings.Join(r.Secrets, "\n"))
@@ -48,7 +48,7 @@ func TestConvert(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestUnsupportedManifestsAreRefused(t *testing.T) {
 	const item = "items:\n"
 	for _, c := range [][3]string{ // replace, with, error
 		{"nginx:1", "{{ .Values.image }}", "helm template"},
@@ -101,7 +101,7 @@ func TestGuardedRoutesAreNotPublished(t *testing.T) {
 		r, err := convert(t, app+routes, skip...)
 		published := strings.Contains(r.Compose, "host:") || strings.Contains(r.Compose, "ports:")
 		if err != nil || published != want || !want && !strings.Contains(fmt.Sprint(r.Notes), "not published") {
-			t.Errorf("%s\ngot %v, %v", routes, r, err)
+			t.Errorf("%s\ngot %v, %v; want published: %t, with a note if not", routes, r, err, want)
 		}
 	}
 	open := ingress("a", "a.test", "/", "")
@@ -140,7 +140,7 @@ func TestGuardedRoutesAreNotPublished(t *testing.T) {
 	} {
 		r, err := convert(t, app+routes)
 		if !regexp.MustCompile(`(?s)allow_from:\W+10.0.0.0/8.*basic_auth: \w+.users.auth`).MatchString(r.Compose) || len(r.Secrets) != 1 {
-			t.Errorf("%s\ngot %v, %v", routes, r, err)
+			t.Errorf("%s\ngot %v, %v; want allow_from, basic_auth and one secret", routes, r, err)
 		}
 	}
 	check(false, open+ingress(login+"}", "a.test", "/admin", ""))
@@ -153,7 +153,7 @@ func TestGuardedRoutesAreNotPublished(t *testing.T) {
 
 func TestLoadSuggestsConvert(t *testing.T) {
 	if _, err := compose.Load(t.Context(), compose.Options{Files: []string{sample + ".yaml"}}); !strings.Contains(fmt.Sprint(err), "piccolo convert") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error that suggests piccolo convert", err)
 	}
 }
 

@@ -62,7 +62,7 @@ spec:
 	}
 }
 
-func TestLargeInput(t *testing.T) {
+func TestOversizedInputIsRefused(t *testing.T) {
 	repeated := func(n int, format string) string {
 		var out strings.Builder
 		for i := range n {
@@ -72,13 +72,13 @@ func TestLargeInput(t *testing.T) {
 	}
 	const pod = "---\n{apiVersion: v1, kind: Pod, metadata: {name: p%d}, spec: {containers: [{name: a, image: a}]}}\n"
 	if _, err := convert(t, repeated(workload.MaxServices+1, pod)); !strings.Contains(fmt.Sprint(err), "has 101 workloads") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error about 101 workloads", err)
 	}
 	large := "{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {volumes: [{name: v, configMap: {name: big}}], " +
 		"containers: [{name: a, image: a, volumeMounts: [{name: v, mountPath: /v}]}]}}\n---\n" +
 		"{apiVersion: v1, kind: ConfigMap, metadata: {name: big}, data: {" + repeated(8, "k%d: "+strings.Repeat("x", 150<<10)+", ") + "}}"
 	if _, err := convert(t, large); !strings.Contains(fmt.Sprint(err), "ConfigMap big key k0 (150 KiB)") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error that names the largest ConfigMap key", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

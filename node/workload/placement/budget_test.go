@@ -23,7 +23,7 @@ func within(t *testing.T, what string, got, limit int) {
 	}
 }
 
-func TestScheduleBudget(t *testing.T) {
+func TestScheduleStaysWithinItsBudget(t *testing.T) {
 	for instances, limit := range map[int]int{100: budget.ScheduleAllocations100, 1000: budget.ScheduleAllocations1000} {
 		s := big(10, instances)
 		s.turns(8)
@@ -71,7 +71,7 @@ func planBytes(t *testing.T, count int) (plain, sent int) {
 	return plain, sent
 }
 
-func TestPlanBudget(t *testing.T) {
+func TestPlanStaysWithinItsBudget(t *testing.T) {
 	const more = 10 // one for each node
 	for _, apps := range []int{25, 250} {
 		plain, sent := planBytes(t, apps)

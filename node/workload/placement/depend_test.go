@@ -121,7 +121,7 @@ func TestHealthyDependencyHasExited(t *testing.T) {
 	same(t, "reason", s.rollouts["web"].Reason, "front 1 on board1: its dependency seed has exited: for a job, use the condition service_completed_successfully")
 }
 
-func TestMissingDependencies(t *testing.T) {
+func TestOnlyAFailingInstanceListsMissingDependencies(t *testing.T) {
 	s := chain()
 	b := s.boards["n-2"]
 	s.lose("n-1")

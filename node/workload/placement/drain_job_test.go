@@ -99,7 +99,7 @@ func TestJobThatStopsFirstHandsOverItsSchedule(t *testing.T) {
 		s.turn()
 	}
 	if got := s.boards["n-2"].planned("dump"); !got.ServedUntil.Equal(stopped) {
-		t.Errorf("got %+v", got)
+		t.Errorf("moved job = %+v, want ServedUntil %v", got, stopped)
 	}
 }
 
@@ -111,6 +111,6 @@ func TestStoppedAppEndsAnAwaitedRun(t *testing.T) {
 	r.Stopped = true
 	s.records["shop"] = r
 	if s.turn(); !b.planned("dump").Stopped || b.planned("dump").Finish {
-		t.Errorf("got %+v", b.planned("dump"))
+		t.Errorf("job = %+v, want Stopped without Finish", b.planned("dump"))
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/workload/placement"
 )
 
-func TestJudgeDrain(t *testing.T) {
+func TestJudgeDrainReportsProgress(t *testing.T) {
 	type list = []workload.InstanceStatus
 	on := func(node string, state workload.InstanceState, failures int) workload.InstanceStatus {
 		return workload.InstanceStatus{ID: "web", App: "iot", Service: "web", Slot: "1", Node: node, NodeName: node, State: state, Failures: failures}

@@ -23,7 +23,7 @@ func where(t *testing.T, s *sim, app, service string) *simBoard {
 	return s.boards["n-"+strings.TrimPrefix(got[0], "board")]
 }
 
-func TestExclusiveLoss(t *testing.T) {
+func TestExclusiveMovesOnlyAfterItsNodeIsReleased(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("one", "v1", 1, exclusive)))
 	s.turns(6)
@@ -54,7 +54,7 @@ func TestExclusiveLoss(t *testing.T) {
 	}
 }
 
-func TestExclusiveDrainAndUpdate(t *testing.T) {
+func TestExclusiveMovesForADrainButNotForAnUpdate(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("one", "v1", 1, exclusive, health)))
 	s.turns(8)
@@ -99,7 +99,7 @@ func TestUnplannedExclusiveContainerHoldsItsSlot(t *testing.T) {
 	}
 }
 
-func TestNamedVolumes(t *testing.T) {
+func TestServiceStaysWithItsNamedVolume(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("db", "v1", 1, data("db"))))
 	s.turns(6)
@@ -162,7 +162,7 @@ func TestRemovedAppAndTerminating(t *testing.T) {
 	}
 }
 
-func TestStoppedApp(t *testing.T) {
+func TestStoppedAppKeepsItsNodes(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("front", "v1", 2)))
 	s.turns(8)

@@ -166,7 +166,7 @@ func TestKeptPathsAreBounded(t *testing.T) {
 	same(t, "paths", b.Paths[0].Path+b.Paths[1].Path+b.Paths[len(b.Paths)-1].Path, "/srv/first/srv/1/srv/last")
 }
 
-func TestAnonymousVolumes(t *testing.T) {
+func TestUpdateStaysWithAnAnonymousVolume(t *testing.T) {
 	s := three()
 	s.deployOn("n-1", app("shop", service("db", "volume-1", 1)))
 	s.deploy(app("shop", service("db", "volume-2", 1, order(workload.OrderStartFirst))))

@@ -21,7 +21,7 @@ func deployOne(s *sim, change ...func(*workload.Service)) string {
 	return s.on("x", "x")
 }
 
-func TestWhereItMayRun(t *testing.T) {
+func TestServiceRunsOnlyOnSuitableNodes(t *testing.T) {
 	not := func(key, value string) func(*workload.Service) {
 		return func(s *workload.Service) {
 			s.Placement.Constraints = []workload.Constraint{{Key: key, Value: value, Not: true}}
@@ -132,7 +132,7 @@ func TestStatesThatTakeNoWork(t *testing.T) {
 		"board1: is Maintenance; board2, board3, board4, board5, board6 and 3 more: insufficient memory (448 MiB of 512 MiB free, 500 MiB requested)")
 }
 
-func TestPortsAndDevices(t *testing.T) {
+func TestConflictingPortsAndDevicesDoNotShareANode(t *testing.T) {
 	udp := func(s *workload.Service) {
 		s.Spec.Ports = []workload.PublishedPort{{HostPort: 53, ContainerPort: 53, Protocol: "udp"}}
 	}
@@ -176,7 +176,7 @@ func TestPortsAndDevices(t *testing.T) {
 	}
 }
 
-func TestMaxPerNode(t *testing.T) {
+func TestReplicasAboveMaxPerNodeArePending(t *testing.T) {
 	s := newSim(board(1, 2048), board(2, 2048), board(3, 2048), board(4, 2048))
 	s.deploy(app("few", service("few", "v1", 5, func(s *workload.Service) { s.Placement.MaxPerNode = 1 })))
 	out := s.turn()
@@ -186,7 +186,7 @@ func TestMaxPerNode(t *testing.T) {
 	same(t, "most", out.Pending[0].Reason, "all 4 nodes: have reached the service's limit of 1 per node")
 }
 
-func TestLargestFirst(t *testing.T) {
+func TestLargestServiceIsPlacedFirst(t *testing.T) {
 	s := newSim(board(1, 1024), board(2, 1024))
 	s.deploy(app("x", service("a", "v1", 2, memory(400)), service("b", "v1", 1, memory(800))))
 	if out := s.turn(); len(out.Pending) > 0 {
@@ -215,7 +215,7 @@ func TestViolatedConstraintMovesAnInstanceStartFirst(t *testing.T) {
 	same(t, "why", s.last.Pending[0].Reason, "board1 and board2: do not meet node.labels.zone==roof")
 }
 
-func TestHolds(t *testing.T) {
+func TestInstanceWaitsForADependencyOnAnotherNode(t *testing.T) {
 	on := func(n int) func(*workload.Service) { return pinned(fmt.Sprint("board", n)) }
 	needs := func(c workload.Condition, optional bool) func(*workload.Service) {
 		return func(s *workload.Service) {

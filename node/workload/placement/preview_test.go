@@ -86,7 +86,7 @@ func TestDrainSteps(t *testing.T) {
 	same(t, "with a copy in Maintenance", steps(), "db stops its volume db is on board1")
 }
 
-func TestStranded(t *testing.T) {
+func TestStrandedListsDataLeftBehind(t *testing.T) {
 	db := func(board string, more ...func(*workload.Service)) workload.App {
 		return app("iot", service("db", "v1", 1, append(more, constraint("node.hostname", board))...))
 	}

@@ -17,8 +17,8 @@ import (
 func low(s *workload.Service)  { s.Priority = workload.PriorityLow }
 func high(s *workload.Service) { s.Priority = workload.PriorityHigh }
 
-// TestDisplaceAfterLoss: a service without data becomes Pending, and one with data stays until rebalancing makes room.
-func TestDisplaceAfterLoss(t *testing.T) {
+// A service without data becomes Pending, and one with data stays until rebalancing makes room.
+func TestLossDisplacesLowerPriorities(t *testing.T) {
 	s := newSim(board(1, 1024))
 	s.deploy(app("car", service("brakes", "v1", 1, memory(600), high)))
 	s.turns(10)
@@ -43,7 +43,8 @@ func TestDisplaceAfterLoss(t *testing.T) {
 	same(t, "films", s.serving("fun", "films")["v1"], 1)
 }
 
-// TestIndirectDependencyStays: front needs db through api, so radio stops, although the smaller service is usually spared.
+// TestIndirectDependencyStays: front needs db through api, so radio stops, although the smaller service is usually
+// spared.
 func TestIndirectDependencyStays(t *testing.T) {
 	s := newSim(board(1, 1024))
 	db, api := service("db", "v1", 1, memory(500), low), service("api", "v1", 1, dependsOn("db", workload.ConditionStarted))
@@ -89,8 +90,8 @@ func TestFewestInstancesOfLowestPriorityAreDisplaced(t *testing.T) {
 	}
 }
 
-// TestDisplacedImageVolume: an instance with its image's volume keeps its node, also if it is between two crashes.
-func TestDisplacedImageVolume(t *testing.T) {
+// An instance with its image's volume keeps its node, also if it is between two crashes.
+func TestDisplacedInstanceStaysWithItsImageVolume(t *testing.T) {
 	for _, crashing := range []bool{false, true} {
 		s := newSim(board(1, 1024))
 		s.deploy(app("fun", service("films", "volume-v1", 1, memory(400), low)))
@@ -228,8 +229,8 @@ func (s *sim) turnWithPriorities(homes map[string]string) error {
 	return s.checkInvariants()
 }
 
-// TestUnbalanced lists what a restart would spread, and nothing once it has.
-func TestUnbalanced(t *testing.T) {
+// Unbalanced lists what a restart would spread, and nothing once it has.
+func TestUnbalancedListsWhatARestartWouldSpread(t *testing.T) {
 	s := newSim(board(1, 1024))
 	job := func(s *workload.Service) { s.Spec.Restart.Policy = workload.RestartNo }
 	s.deploy(app("web", service("front", "v1", 2), service("alone", "v1", 1), service("db", "v1", 2, data("db")),
@@ -252,7 +253,7 @@ func TestUnbalanced(t *testing.T) {
 	same(t, "afterward", list(false), "[] []")
 }
 
-func TestCDI(t *testing.T) {
+func TestServiceNeedsANodeWithItsCDIDevice(t *testing.T) {
 	s := three()
 	s.deploy(app("ai", service("detect", "v1", 1, func(s *workload.Service) { s.Spec.CDI = []string{"example.org/gpu=all"} })))
 	if p := s.turn().Pending; len(p) != 1 || p[0].Reason != "all 3 nodes: have no CDI device example.org/gpu=all" {

@@ -8,9 +8,9 @@ import (
 	"piccolo.io/piccolo/node/workload/placement"
 )
 
-// TestWithoutOtherApps covers the wording of earlier releases, and reasons that must stay whole. A test of package
+// TestReasonsHideOtherApps covers the wording of earlier releases, and reasons that must stay whole. A test of package
 // runner covers the current wording.
-func TestWithoutOtherApps(t *testing.T) {
+func TestReasonsHideOtherApps(t *testing.T) {
 	for text, want := range map[string]string{
 		"network piccolo-shop-net changes when app zoo has left it":     "network piccolo-shop-net changes when another app has left it",
 		"waits for zoo-cat-1-0123abcd to end, which holds port 80/tcp":  "waits for another instance to end, which holds port 80/tcp",
@@ -27,7 +27,8 @@ func TestWithoutOtherApps(t *testing.T) {
 	}
 }
 
-// checkPendingFields checks that the code and marks of each pending instance agree with what format 2 reads from the text.
+// checkPendingFields checks that the code and marks of each pending instance agree with what format 2 reads from the
+// text.
 func checkPendingFields(t *testing.T, s *sim) {
 	t.Helper()
 	for _, i := range s.last.Pending {

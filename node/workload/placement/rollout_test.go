@@ -17,8 +17,8 @@ func action(a workload.FailureAction, ratio float64) func(*workload.Service) {
 	return func(s *workload.Service) { s.Update.FailureAction, s.Update.MaxFailureRatio = a, ratio }
 }
 
-// TestFailureActions: what a failed update ends in, and what runs then.
-func TestFailureActions(t *testing.T) {
+// What a failed update ends in, and what runs then.
+func TestFailedUpdateFollowsItsFailureAction(t *testing.T) {
 	for _, c := range []struct {
 		name, image string
 		change      []func(*workload.Service)
@@ -349,10 +349,10 @@ func TestRolloutsEndInMaintenance(t *testing.T) {
 	}
 }
 
-// TestRollbackOfWhatMoved: a board goes into Maintenance while it has the old instance and
+// A board goes into Maintenance while it has the old instance and
 // a new one, either of which may be started elsewhere. If it was the new one, the rollback
 // replaces it.
-func TestRollbackOfWhatMoved(t *testing.T) {
+func TestRollbackReplacesAMovedInstance(t *testing.T) {
 	for n := range 8 { // their order depends on the image
 		s := three()
 		s.deploy(app("web", service("front", "v1", 3), service("agent", "v1", 0, global)))

@@ -91,7 +91,7 @@ func TestScaleDownPrefersWhatDoesNotRun(t *testing.T) {
 	}
 }
 
-func TestLossAndReturn(t *testing.T) {
+func TestInstancesOfALostNodeMoveAfterTheDelay(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("front", "v1", 3)))
 	s.turns(8)
@@ -137,7 +137,7 @@ func TestLossAndReturn(t *testing.T) {
 	}
 }
 
-func TestPendingWords(t *testing.T) {
+func TestPendingInstanceStatesItsReason(t *testing.T) {
 	s := newSim(board(1, 512), board(2, 1024), board(3, 1024), board(4, 512))
 	s.boards["n-1"].Devices = []string{"/dev/ttyUSB0"}
 	s.boards["n-4"].Node.Status, s.boards["n-4"].Node.Reasons = topology.StatusNotReady, topology.Reasons{topology.ReasonUnreachable}
@@ -192,7 +192,7 @@ func TestStopFirstUpdate(t *testing.T) {
 	same(t, "state", string(state(s, "web")), "Done")
 }
 
-func TestDrain(t *testing.T) {
+func TestDrainMovesReplicasAndStopsBoundServices(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("front", "v1", 3), service("agent", "v1", 0, global), service("db", "v1", 1, data("db"))))
 	s.turns(8)

@@ -20,11 +20,11 @@ const (
 	step  = 5 * time.Second
 	lease = 30 * time.Second
 	// slowPull is how many steps an image takes whose name begins with "slow-":
-	// longer than any patience with an instance.
+	// longer than any timeout for an instance.
 	slowPull = 40
 )
 
-// sim plays a cluster: masters that keep what is scheduled, and agents that obey
+// sim plays a cluster: masters that keep what is scheduled, and agents that apply
 // their plans, one stage of an instance's life a step.
 type sim struct {
 	elapsed   time.Duration

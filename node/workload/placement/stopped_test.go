@@ -2,8 +2,8 @@ package placement_test
 
 import "testing"
 
-// TestStoppedService stays on its node, does not hold up an update, and starts with the newest revision.
-func TestStoppedService(t *testing.T) {
+// A stopped service stays on its node, does not hold up an update, and starts with the newest revision.
+func TestStoppedServiceKeepsItsNode(t *testing.T) {
 	s := three()
 	stop := func(services ...string) {
 		r := s.records["web"]

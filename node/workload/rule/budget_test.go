@@ -19,7 +19,7 @@ func query(text string) ([]any, error) {
 	})
 }
 
-func TestExpensiveExpressions(t *testing.T) {
+func TestExpensiveExpressionsAreBounded(t *testing.T) {
 	doubled := `let a0 = "abcdefghijklmnop";`
 	for i := range 24 {
 		doubled += fmt.Sprintf("let a%d = [a%d, a%[2]d];", i+1, i)
@@ -49,7 +49,7 @@ func TestExpensiveExpressions(t *testing.T) {
 	}
 }
 
-func TestOrdinaryExpressions(t *testing.T) {
+func TestOrdinaryExpressionsFitTheBudget(t *testing.T) {
 	for _, text := range []string{
 		`any(nodes, let n = .name; count(instances, .node == n and .state == "Running") > 5)`,
 		`mean(map(nodes, .cpu)) == 50 and sum(instances, .restarts) / len(instances) == 2`,

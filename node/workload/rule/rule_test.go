@@ -22,9 +22,9 @@ func compiled(t *testing.T, r workload.Rule) *Rule {
 	return c
 }
 
-// TestTriggers steps a rule every 10 s. Each character of in is the value of a signal, or '?' for unknown. Each
-// character of out is 'A' (acts), '+' (on), 'p' (pending) or '.' (off).
-func TestTriggers(t *testing.T) {
+// TestRuleActsWhenItsTriggerFires steps a rule every 10 s. Each character of in is the value of a signal, or '?' for
+// unknown. Each character of out is 'A' (acts), '+' (on), 'p' (pending) or '.' (off).
+func TestRuleActsWhenItsTriggerFires(t *testing.T) {
 	const high = "signals.n > 5"
 	for name, c := range map[string]struct {
 		rule    workload.Rule
@@ -73,7 +73,7 @@ func TestStepReturnsWhenToEvaluateAgain(t *testing.T) {
 	}
 }
 
-func TestFlapping(t *testing.T) {
+func TestFlappingRuleIsRateLimited(t *testing.T) {
 	r, s, acts := compiled(t, workload.Rule{When: "online", Do: workload.DoEnable}), State{}, 0
 	now, again := time.Duration(0), time.Duration(0)
 	step := func(online bool) {
@@ -98,7 +98,7 @@ func TestFlapping(t *testing.T) {
 	}
 }
 
-func TestUnknownFacts(t *testing.T) {
+func TestUnknownFactsKeepTheRulesState(t *testing.T) {
 	nan := math.NaN()
 	f := Facts{Service: Service{Replicas: 2, CPU: nan}, Cluster: Cluster{
 		Nodes: []Node{{CPU: nan}}, Instances: []Instance{{State: "Running", CPU: nan}},
@@ -163,6 +163,6 @@ func FuzzCondition(f *testing.F) {
 
 func TestTriggerNamesTheZone(t *testing.T) {
 	if got := compiled(t, workload.Rule{At: "30 2 * * *"}).Trigger(); got != "at 30 2 * * * (Europe/Berlin)" {
-		t.Errorf("got %q", got)
+		t.Errorf("Trigger = %q, want the schedule followed by (Europe/Berlin)", got)
 	}
 }

@@ -36,8 +36,9 @@ func scheduled(t interface{ Fatal(...any) }, cron, zone string) *Rule {
 	return r
 }
 
-// TestDailyForAYear checks that a daily rule acts once a day, when the local clock first reaches its time.
-func TestDailyForAYear(t *testing.T) {
+// TestDailyRuleActsOnceADayForAYear checks that a daily rule acts once a day, when the local clock first reaches its
+// time.
+func TestDailyRuleActsOnceADayForAYear(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates 60 years")
 	}
@@ -60,7 +61,7 @@ func TestDailyForAYear(t *testing.T) {
 	}
 }
 
-func TestNext(t *testing.T) {
+func TestNextReturnsTheFollowingScheduledTime(t *testing.T) {
 	for _, c := range [][4]string{
 		{"30 2 * * *", "Europe/Berlin", "2027-03-28T01:00:00+01:00", "2027-03-28T03:00:00+02:00"},
 		{"30 2 * * *", "Europe/Berlin", "2027-10-31T02:10:00+01:00", "2027-11-01T02:30:00+01:00"},
@@ -76,12 +77,12 @@ func TestNext(t *testing.T) {
 		{"0 0 * * 6-7", "", "2027-01-02T00:00:00Z", "2027-01-03T00:00:00Z"},
 	} {
 		if got := scheduled(t, c[0], c[1]).schedule.next(at(c[2])); !got.Equal(at(c[3])) {
-			t.Errorf("%v: got %v", c, got)
+			t.Errorf("%v: next = %v, want %v", c, got, c[3])
 		}
 	}
 }
 
-func TestInvalidSchedules(t *testing.T) {
+func TestInvalidSchedulesAreRefused(t *testing.T) {
 	for _, text := range []string{"TZ=UTC", "CRON_TZ=UTC * * * *", "@daily", "* * * * * *", "0 0 31 4 *", ", * * * *", "* * , * ,", "*/0 * * * *"} {
 		if _, err := parseSchedule(text, time.UTC); err == nil {
 			t.Errorf("%q was accepted", text)
@@ -89,7 +90,7 @@ func TestInvalidSchedules(t *testing.T) {
 	}
 }
 
-func TestInterval(t *testing.T) {
+func TestIntervalIsTheShortestGapUpToAnHour(t *testing.T) {
 	for cron, minutes := range map[string]time.Duration{
 		"* * * * *": 1, "*/5 2 * * *": 5, "5,55 * * * *": 10, "5,55 3 * * *": 50, "5,55 0,23 * * *": 10, "7 * * * *": 60, "0 4 1 * *": 60,
 	} {
@@ -99,7 +100,7 @@ func TestInterval(t *testing.T) {
 	}
 }
 
-func TestClockAndDowntime(t *testing.T) {
+func TestScheduleSurvivesClockStepsAndDowntime(t *testing.T) {
 	r, s := scheduled(t, "30 2 * * *", ""), State{}
 	for _, c := range []struct {
 		why, now      string
@@ -156,7 +157,7 @@ func TestOnlyTheLatestDueTimeIsServedAfterDowntime(t *testing.T) {
 	})
 }
 
-func TestStandardSchedule(t *testing.T) {
+func TestStandardScheduleRewritesMacrosAndSunday(t *testing.T) {
 	for text, want := range map[string]string{
 		"@daily": "0 0 * * *", "0 3 * * Sat-Sun": "0 3 * * 6-7", "0 3 * * 1-7/2": "0 3 * * 1-6/2,0", "0 3 * * tue-sun/2": "0 3 * * 2-6/2",
 		"0 3 * * MON-FRI": "0 3 * * MON-FRI", "@reboot": "@reboot", "0 3 * * 1-7/0": "0 3 * * 1-7/0", "": "",

@@ -36,7 +36,7 @@ func report(apps string, values ...string) (r workload.Report) {
 	return r
 }
 
-func TestRoundTrip(t *testing.T) {
+func TestJoinedPartsRestoreTheValue(t *testing.T) {
 	for _, p := range []workload.Plan{plan(), plan("1"), plan("1", "2", "3")} {
 		rest, compressed := Compress(p, Format)
 		if rest.Instances != nil || rest.Network.Services != nil || rest.Features == nil {
