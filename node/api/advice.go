@@ -32,7 +32,8 @@ func (f statusFacts) advice() []string {
 	}
 	out = slices.Concat(out, unhealthyApps(f.instances, f.now), f.general)
 	if len(f.pending) > 0 {
-		out = append(out, fmt.Sprintf("%d node(s) waiting for approval: run `piccolo node approve NODE`.", len(f.pending)))
+		line := fmt.Sprintf("%d node(s) waiting for approval: run `piccolo node approve NODE`.", len(f.pending))
+		out = append(out, line)
 	}
 	return append(out, unreachable(f.apps)...)
 }
@@ -41,21 +42,33 @@ func (f statusFacts) advice() []string {
 func connectionAdvice(self SelfStatus, nodes []topology.Node) []string {
 	var out []string
 	if self.ClockDoubt != "" && !self.Attached {
-		out = append(out, "This node's clock may be wrong: "+self.ClockDoubt+". A wrong clock makes certificates appear invalid, so the node cannot connect to a master. Set it with `timedatectl set-ntp true`, or with `date -s` if there is no time server, then run `systemctl restart piccolo`.")
+		out = append(out, "This node's clock may be wrong: "+self.ClockDoubt+". "+
+			"A wrong clock makes certificates appear invalid, so the node cannot connect to a master. "+
+			"Set it with `timedatectl set-ntp true`, or with `date -s` if there is no time server, "+
+			"then run `systemctl restart piccolo`.")
 	}
 	switch {
 	case self.Refusal() == workload.ReasonIdentityInUse:
-		line := "Another machine is using this node's identity. Turn off one of the two, and the other is accepted automatically."
+		line := "Another machine is using this node's identity. " +
+			"Turn off one of the two, and the other is accepted automatically."
 		if self.Role != topology.RoleMaster { // a master may hold the only copy of the store
-			line += " To keep both, run `systemctl stop piccolo && piccolo reset` on the copy, then join it as a new node."
+			line += " To keep both, run `systemctl stop piccolo && piccolo reset` on the copy, " +
+				"then join it as a new node."
 		}
 		out = append(out, line)
 	case self.Mode == "Removed":
-		out = append(out, "This node was removed from the cluster. To add it again as a new node, run `piccolo leave` here, then `piccolo join` with a token. Until then its containers keep running, except exclusive ones, and their data is kept.")
+		out = append(out, "This node was removed from the cluster. "+
+			"To add it again as a new node, run `piccolo leave` here, then `piccolo join` with a token. "+
+			"Until then its containers keep running, except exclusive ones, and their data is kept.")
 	case self.Refusal() == workload.ReasonUnknownNode:
-		out = append(out, "The masters have no record of this node: they were restored from a backup taken before it joined. To add it again as a new node, run `systemctl stop piccolo && piccolo reset` here, then `piccolo join` with a token. Until then its containers keep running and their data is kept.")
+		out = append(out, "The masters have no record of this node: "+
+			"they were restored from a backup taken before it joined. "+
+			"To add it again as a new node, run `systemctl stop piccolo && piccolo reset` here, "+
+			"then `piccolo join` with a token. Until then its containers keep running and their data is kept.")
 	case self.Mode == "Offline" && storeAdvice(self, nodes) == "":
-		out = append(out, "This node cannot reach a master. Its containers keep running, but only a master can change its plan (`piccolo app stop|start|restart` here affects only local instances). "+
+		out = append(out, "This node cannot reach a master. "+
+			"Its containers keep running, but only a master can change its plan "+
+			"(`piccolo app stop|start|restart` here affects only local instances). "+
 			"Check this node's cable or Wi-Fi, then run `systemctl status piccolo` on the master.")
 	}
 	return out
@@ -76,7 +89,9 @@ func examine(self SelfStatus, config topology.Config, nodes []topology.Node, now
 	counted := slices.Clone(nodes) // a restarting master does not count as lost in this copy
 	for i, n := range nodes {
 		if n.Contested && n.ID == self.ID && self.Role != topology.RoleMaster { // on a master, an alert covers this
-			f.own = append(f.own, fmt.Sprintf("The masters have lost this node's current plan. The node keeps it until an administrator chooses a plan: run `piccolo node plan %s` on a master.", n.Name))
+			f.own = append(f.own, fmt.Sprintf("The masters have lost this node's current plan. "+
+				"The node keeps it until an administrator chooses a plan: run `piccolo node plan %s` on a master.",
+				n.Name))
 		}
 		switch {
 		case alone:
@@ -95,7 +110,8 @@ func examine(self SelfStatus, config topology.Config, nodes []topology.Node, now
 	repair := topology.Repair(topology.KnownFacts(config, nodes, now))
 	survival := topology.Survival(counted, repair.Words)
 	if name := silentMaster(self, nodes); name != "" {
-		survival = "No heartbeat from master " + name + " since this node started. The cluster's fault tolerance will be known shortly."
+		survival = "No heartbeat from master " + name + " since this node started. " +
+			"The cluster's fault tolerance will be known shortly."
 	}
 	if survival != "" && storeAdvice(self, nodes) == "" && self.Mode != "Offline" && self.Mode != "Removed" {
 		f.general = append(f.general, survival)
@@ -122,8 +138,10 @@ func cardWear(config topology.Config, nodes []topology.Node) string {
 			continue
 		}
 		if perDay := float64(u.DeviceWritten) / 1e6 * day / float64(u.UptimeSeconds); perDay >= wornMBPerDay {
-			return fmt.Sprintf("Node %s writes %.1f GB a day to its SD card. To keep the logs of new containers in memory, run `piccolo topology show -o yaml > t.yaml`, "+
-				"add `log_storage: auto` under `config`, and run `piccolo topology apply t.yaml`. `log_storage: journal` hides this advice.", n.Name, perDay/1000)
+			return fmt.Sprintf("Node %s writes %.1f GB a day to its SD card. "+
+				"To keep the logs of new containers in memory, run `piccolo topology show -o yaml > t.yaml`, "+
+				"add `log_storage: auto` under `config`, and run `piccolo topology apply t.yaml`. "+
+				"`log_storage: journal` hides this advice.", n.Name, perDay/1000)
 		}
 	}
 	return ""
@@ -134,9 +152,11 @@ func versions(nodes []topology.Node) string {
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n topology.Node) bool {
 		return n.Version == "" || n.Status == topology.StatusPending || n.Status == topology.StatusTerminating
 	})
-	format, differ := 0, false
+	format := 0
+	differ := false
 	for _, n := range nodes {
-		format, differ = max(format, n.Format), differ || n.Version != nodes[0].Version
+		format = max(format, n.Format)
+		differ = differ || n.Version != nodes[0].Version
 	}
 	var older, have []string
 	var consequence string
@@ -151,9 +171,11 @@ func versions(nodes []topology.Node) string {
 	}
 	switch {
 	case len(older) > 0:
-		return "An older piccolo version is running on " + strings.Join(older, ", ") + ": upgrade it there." + consequence
+		names := strings.Join(older, ", ")
+		return "An older piccolo version is running on " + names + ": upgrade it there." + consequence
 	case differ:
-		return "The nodes run different versions of piccolo (" + strings.Join(have, ", ") + "): run `piccolo upgrade RELEASE` to bring them to the same version."
+		return "The nodes run different versions of piccolo (" + strings.Join(have, ", ") + "): " +
+			"run `piccolo upgrade RELEASE` to bring them to the same version."
 	}
 	return ""
 }
@@ -165,16 +187,20 @@ func silentMaster(self SelfStatus, nodes []topology.Node) string {
 		return ""
 	}
 	for _, n := range nodes {
-		if n.Role == topology.RoleMaster && n.ID != self.ID && n.Usage == nil && !n.Lost() && n.Status != topology.StatusPending && n.Status != topology.StatusTerminating {
+		member := n.Status != topology.StatusPending && n.Status != topology.StatusTerminating
+		otherMaster := member && n.Role == topology.RoleMaster && n.ID != self.ID
+		if otherMaster && n.Usage == nil && !n.Lost() {
 			return n.Name
 		}
 	}
 	return ""
 }
 
-// OneMaster reports whether the node with the ID self is the only master. Such a master can be slow, but cannot lose its quorum.
+// OneMaster reports whether the node with the ID self is the only master. Such a master can be slow, but cannot lose
+// its quorum.
 func OneMaster(self string, nodes []topology.Node) bool {
-	return len(nodes) > 0 && !slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.ID != self })
+	isOtherMaster := func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.ID != self }
+	return len(nodes) > 0 && !slices.ContainsFunc(nodes, isOtherMaster)
 }
 
 // storeAdvice explains how to make a master's store available again.
@@ -190,7 +216,8 @@ func storeAdvice(self SelfStatus, nodes []topology.Node) string {
 	case s == nil:
 		return ""
 	case s.State == StoreNoMajority && s.Partial:
-		return s.Reason + ". Bring a lost master back: this master had not finished copying the data. If the others are permanently lost, restore a backup."
+		return s.Reason + ". Bring a lost master back: this master had not finished copying the data. " +
+			"If the others are permanently lost, restore a backup."
 	case s.State == StoreNoMajority && OneMaster(self.ID, nodes):
 		return s.Reason + ". If this lasts, check this node's load and disk, and run " + daemonLog(host) + "."
 	case s.State == StoreNoMajority:
@@ -226,7 +253,8 @@ func restartsAsMaster(n topology.Node, nodes []topology.Node, now time.Time) boo
 			voters++
 		}
 	}
-	return n.APIPort == 0 || n.Seat == topology.SeatJoining || n.Seat == topology.SeatStandby && voters < topology.Voters(masters)
+	neededAsVoter := n.Seat == topology.SeatStandby && voters < topology.Voters(masters)
+	return n.APIPort == 0 || n.Seat == topology.SeatJoining || neededAsVoter
 }
 
 // notReady describes a NotReady node: for how long, why, and what to try.
@@ -247,7 +275,8 @@ func notReady(n topology.Node, now time.Time) string {
 			remedies = append(remedies, remedy)
 		}
 	}
-	return fmt.Sprintf("%s is NotReady%s (%s): %s", n.Name, since, strings.ReplaceAll(reasons.String(), ",", ", "), strings.Join(remedies, "; "))
+	causes := strings.ReplaceAll(reasons.String(), ",", ", ")
+	return fmt.Sprintf("%s is NotReady%s (%s): %s", n.Name, since, causes, strings.Join(remedies, "; "))
 }
 
 // maxUnhealthyApps limits how many apps the advice lists.
@@ -262,7 +291,8 @@ func unhealthyApps(instances []workload.InstanceStatus, now time.Time) []string 
 	var out []string
 	for _, app := range slices.Sorted(maps.Keys(byApp)) {
 		if len(out) == maxUnhealthyApps {
-			return append(out, fmt.Sprintf("%d apps in total are unhealthy: run `piccolo app ls` to list them", len(byApp)))
+			summary := fmt.Sprintf("%d apps in total are unhealthy: run `piccolo app ls` to list them", len(byApp))
+			return append(out, summary)
 		}
 		line := describeInstance(byApp[app][0], now) + " (`piccolo app show " + app + "`)"
 		if n := len(byApp[app]); n > 1 {
@@ -275,7 +305,8 @@ func unhealthyApps(instances []workload.InstanceStatus, now time.Time) []string 
 
 // describeInstance describes an instance's state, its duration and its reason.
 func describeInstance(i workload.InstanceStatus, now time.Time) string {
-	name, state := i.SlotName(), string(i.State)
+	name := i.SlotName()
+	state := string(i.State)
 	if i.Slot == i.Node { // global service
 		name = i.App + "/" + i.Service + " on " + i.NodeName
 	}

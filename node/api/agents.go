@@ -25,7 +25,12 @@ type Caller struct {
 
 // Register admits a new or returning node. It is the only operation that needs no credentials, because the registrar
 // verifies the token, key and request itself. conn is the request's TLS connection, or nil for the local socket.
-func (s *Service) Register(ctx context.Context, p auth.Principal, conn *tls.ConnectionState, r workload.Registration) (workload.Admission, error) {
+func (s *Service) Register(
+	ctx context.Context,
+	p auth.Principal,
+	conn *tls.ConnectionState,
+	r workload.Registration,
+) (workload.Admission, error) {
 	if err := auth.Authorize(p, auth.NodesRegister, auth.Cluster()); err != nil {
 		return workload.Admission{}, Classify(err)
 	}
@@ -63,7 +68,13 @@ func (s *Service) LeaveCluster(ctx context.Context, c Caller, node string) (err 
 }
 
 // Attach keeps a node's session open; see Sessions.
-func (s *Service) Attach(ctx context.Context, c Caller, h workload.Hello, send func(workload.Notice) error, receive func() (workload.Answer, error)) error {
+func (s *Service) Attach(
+	ctx context.Context,
+	c Caller,
+	h workload.Hello,
+	send func(workload.Notice) error,
+	receive func() (workload.Answer, error),
+) error {
 	if err := s.authorizeSelf(c.Principal, auth.SelfWrite, h.Node); err != nil {
 		return err
 	}
@@ -97,7 +108,13 @@ func (s *Service) History(ctx context.Context, c Caller, h workload.History) (wo
 }
 
 // Plan returns a node's latest plan; see Sessions.
-func (s *Service) Plan(ctx context.Context, c Caller, node string, applied int64, applyError string) (*workload.Plan, error) {
+func (s *Service) Plan(
+	ctx context.Context,
+	c Caller,
+	node string,
+	applied int64,
+	applyError string,
+) (*workload.Plan, error) {
 	if err := s.authorizeSelf(c.Principal, auth.SelfRead, node); err != nil {
 		return nil, err
 	}

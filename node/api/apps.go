@@ -28,8 +28,8 @@ type Apps interface {
 	Revisions(name string) []workload.App
 	// PutApp makes app the desired revision and reports whether anything changed.
 	PutApp(ctx context.Context, app workload.App, by, reason string) (workload.App, bool, error)
-	// PutServices is like PutApp, but starts only the services in start, or all if it is empty. It replaces the containers
-	// of those in recreate even if they are unchanged.
+	// PutServices is like PutApp, but starts only the services in start, or all if it is empty. It replaces the
+	// containers of those in recreate even if they are unchanged.
 	PutServices(ctx context.Context, app workload.App, by string, start, recreate []string) (workload.App, bool, error)
 	// Adapt returns app without the optional settings that older nodes do not support, and notes about that
 	// for the user.
@@ -38,7 +38,11 @@ type Apps interface {
 	// does not start a stopped app. edit may be called more than once.
 	ReviseApp(ctx context.Context, name, by, reason string, edit func(*workload.App) error) (workload.App, bool, error)
 	// EditApp changes an app's record. edit also receives the state of the rollout.
-	EditApp(ctx context.Context, name string, edit func(*workload.AppRecord, workload.Rollout) error) (workload.AppRecord, error)
+	EditApp(
+		ctx context.Context,
+		name string,
+		edit func(*workload.AppRecord, workload.Rollout) error,
+	) (workload.AppRecord, error)
 	RemoveApp(ctx context.Context, name string) error
 	// StartWithout allows an app to start without the data that it had on removed nodes, and reports whether any data
 	// was missing.
@@ -141,7 +145,13 @@ func (s *Service) getApp(_ context.Context, p auth.Principal, name string) (AppD
 	}
 	scaled := running.WithReplicas(record.Replicas)
 	endpoints := append(s.hosts(scaled, instances), s.endpoints(scaled, instances)...)
-	return AppDetail{AppStatus: list[i], Spec: app, Instances: instances, Endpoints: endpoints, Source: record.Source.Redacted()}, nil
+	return AppDetail{
+		AppStatus: list[i],
+		Spec:      app,
+		Instances: instances,
+		Endpoints: endpoints,
+		Source:    record.Source.Redacted(),
+	}, nil
 }
 
 // AppQuery filters a list by app.
@@ -171,7 +181,8 @@ func (s *Service) listVolumes(_ context.Context, p auth.Principal, q AppQuery) (
 	if s.moreVolumes != nil {
 		list = slices.Insert(list, 0, s.moreVolumes()...)
 		lean.SortStableFunc(list, workload.KeptVolume.Compare)
-		list = slices.CompactFunc(list, func(a, b workload.KeptVolume) bool { return a.Compare(b) == 0 }) // a converted volume's original
+		// a converted volume's original
+		list = slices.CompactFunc(list, func(a, b workload.KeptVolume) bool { return a.Compare(b) == 0 })
 	}
 	return slices.DeleteFunc(list, func(v workload.KeptVolume) bool {
 		return q.App != "" && v.App != q.App || !p.Sees(v.App)
@@ -237,7 +248,8 @@ func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployReque
 		d.Notes = append(d.Notes, ended...)
 		return d, err
 	}
-	app.Parent, app.Revision = r.parent, r.IfRevision
+	app.Parent = r.parent
+	app.Revision = r.IfRevision
 	app, notes := s.AppRecords.Adapt(app)
 	notes = slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app), s.Hooks.WarningsFor(p, app))
 	app.Original = r.App.Original
@@ -285,8 +297,10 @@ func (s *Service) keptVolumes(app workload.App) []string {
 	for _, v := range s.AppStatus.Volumes() {
 		if v.App == app.Name && changed[v.Name] {
 			changed[v.Name] = false // the volume may exist on several nodes
-			notes = append(notes, fmt.Sprintf("volume %s keeps its data and its original driver and options; to change them, run `piccolo app stop %s`, "+
-				"back up the data, run `podman volume rm --force %s` on its node, and deploy again", v.Name, app.Name, v.Name))
+			notes = append(notes, fmt.Sprintf("volume %s keeps its data and its original driver and options; "+
+				"to change them, run `piccolo app stop %s`, "+
+				"back up the data, run `podman volume rm --force %s` on its node, and deploy again",
+				v.Name, app.Name, v.Name))
 		}
 	}
 	return notes
@@ -307,8 +321,10 @@ func (s *Service) joinedNetworks(app workload.App) (notes []string) {
 		}
 		at := workload.NetworkName(app.Name, name, now)
 		for _, other := range s.AppStatus.Apps() {
-			if _, guest, err := s.AppRecords.App(other.Name); err == nil && other.Name != app.Name && guest.UsesNetwork(at) {
-				notes = append(notes, fmt.Sprintf("network %s is not updated on nodes where app %s also uses it; to update it, run `piccolo app rm %s`, then deploy that app again", at, other.Name, other.Name))
+			_, guest, err := s.AppRecords.App(other.Name)
+			if err == nil && other.Name != app.Name && guest.UsesNetwork(at) {
+				notes = append(notes, fmt.Sprintf("network %s is not updated on nodes where app %s also uses it; "+
+					"to update it, run `piccolo app rm %s`, then deploy that app again", at, other.Name, other.Name))
 			}
 		}
 	}
@@ -317,7 +333,12 @@ func (s *Service) joinedNetworks(app workload.App) (notes []string) {
 }
 
 // tryDeploy is a dry run. It assumes that the files in r.Changes have new content.
-func (s *Service) tryDeploy(ctx context.Context, p auth.Principal, app workload.App, r DeployRequest) (Deployment, error) {
+func (s *Service) tryDeploy(
+	ctx context.Context,
+	p auth.Principal,
+	app workload.App,
+	r DeployRequest,
+) (Deployment, error) {
 	record, _, _ := s.AppRecords.App(app.Name) // a new app has revision 0
 	if err := record.Expect(r.IfRevision); err != nil {
 		return Deployment{}, fmt.Errorf("deploy %s: %w", app.Name, err)
@@ -335,8 +356,15 @@ func (s *Service) tryDeploy(ctx context.Context, p auth.Principal, app workload.
 	notes = append(notes, s.Hooks.WarningsFor(p, app)...)
 	diff, summary := s.changesOf(p, app)
 	return Deployment{
-		App: app.Name, DryRun: true, Changes: r.Changes, Missing: missing, Moves: tried.Moves, Pending: tried.Pending, Diff: diff,
-		Changed: len(tried.Moves)+len(r.Changes)+len(diff) > 0, Notes: slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app)),
+		App:     app.Name,
+		DryRun:  true,
+		Changes: r.Changes,
+		Missing: missing,
+		Moves:   tried.Moves,
+		Pending: tried.Pending,
+		Diff:    diff,
+		Changed: len(tried.Moves)+len(r.Changes)+len(diff) > 0,
+		Notes:   slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app)),
 		Summary: summary,
 	}, nil
 }
@@ -356,7 +384,8 @@ func (s *Service) deployable(ctx context.Context, p auth.Principal, app workload
 func (s *Service) deployment(app workload.App, changed bool) Deployment {
 	d := Deployment{App: app.Name, Revision: app.Revision, Changed: changed, Loose: app.LooseImages()}
 	if record, _, err := s.AppRecords.App(app.Name); err == nil {
-		d.Generation, d.Stopped = record.Generation, record.Stopped
+		d.Generation = record.Generation
+		d.Stopped = record.Stopped
 	}
 	return d
 }
@@ -379,7 +408,8 @@ var RollBackApp = op.Op[RollbackRequest, Deployment]{
 
 // rollbackTarget returns the revision that r selects.
 func (s *Service) rollbackTarget(r RollbackRequest) (workload.App, error) {
-	name, revision := r.App, r.Revision
+	name := r.App
+	revision := r.Revision
 	if _, _, err := s.AppRecords.App(name); err != nil {
 		return workload.App{}, noApp(name, err)
 	}
@@ -390,10 +420,12 @@ func (s *Service) rollbackTarget(r RollbackRequest) (workload.App, error) {
 	list := s.AppRecords.Revisions(name)
 	i := slices.IndexFunc(list, func(a workload.App) bool { return a.Revision == revision })
 	if i < 0 && revision == 0 {
-		return workload.App{}, NotFoundf("app %s has no earlier healthy revision", name).WithHint("run `piccolo app history %s` to list the revisions", name)
+		return workload.App{}, NotFoundf("app %s has no earlier healthy revision", name).
+			WithHint("run `piccolo app history %s` to list the revisions", name)
 	}
 	if i < 0 {
-		return workload.App{}, NotFoundf("app %s has no revision %d to roll back to", name, revision).WithHint("run `piccolo app history %s` to list the revisions", name)
+		return workload.App{}, NotFoundf("app %s has no revision %d to roll back to", name, revision).
+			WithHint("run `piccolo app history %s` to list the revisions", name)
 	}
 	return list[i], nil
 }
@@ -408,8 +440,10 @@ func (s *Service) rollBackApp(ctx context.Context, p auth.Principal, r RollbackR
 	}
 	kept := append(s.keptVolumes(old), s.joinedNetworks(old)...)
 	var lost []string
-	app, changed, err := s.AppRecords.ReviseApp(ctx, r.App, p.String(), fmt.Sprintf("rollback to %d", old.Revision), func(app *workload.App) error {
-		lost, *app = app.LostRestrictions(old), old
+	change := fmt.Sprintf("rollback to %d", old.Revision)
+	app, changed, err := s.AppRecords.ReviseApp(ctx, r.App, p.String(), change, func(app *workload.App) error {
+		lost = app.LostRestrictions(old)
+		*app = old
 		return nil
 	})
 	if err != nil {
@@ -435,7 +469,8 @@ var ScaleApp = op.Op[ScaleRequest, Deployment]{
 }
 
 func (s *Service) scaleApp(ctx context.Context, p auth.Principal, r ScaleRequest) (Deployment, error) {
-	name, replicas := r.App, r.Replicas
+	name := r.App
+	replicas := r.Replicas
 	if len(replicas) == 0 {
 		return Deployment{}, Invalidf("scale %s: no service specified: use SERVICE=NUMBER", name)
 	}
@@ -443,7 +478,8 @@ func (s *Service) scaleApp(ctx context.Context, p auth.Principal, r ScaleRequest
 		return Deployment{}, tooManyServices("scale", name, len(replicas))
 	}
 	services := slices.Sorted(maps.Keys(replicas))
-	app, changed, err := s.AppRecords.ReviseApp(ctx, name, p.String(), scaleText(replicas), func(app *workload.App) error {
+	change := scaleText(replicas)
+	app, changed, err := s.AppRecords.ReviseApp(ctx, name, p.String(), change, func(app *workload.App) error {
 		for _, service := range services {
 			if err := scale(app, service, replicas[service]); err != nil {
 				return err
@@ -468,7 +504,8 @@ func scaleText(replicas map[string]int) string {
 }
 
 func tooManyServices(what, app string, n int) error {
-	return Invalidf("%s %s: too many services (%d): the limit is %d", what, topology.Shorten(app), n, workload.MaxServices)
+	return Invalidf("%s %s: too many services (%d): the limit is %d",
+		what, topology.Shorten(app), n, workload.MaxServices)
 }
 
 func scale(app *workload.App, service string, n int) error {
@@ -477,12 +514,14 @@ func scale(app *workload.App, service string, n int) error {
 	case i < 0:
 		return noService(app.Name, service)
 	case app.Services[i].Mode == workload.ModeGlobal:
-		return Invalidf("cannot scale %s/%s: a global service runs once on each node that matches its constraints", app.Name, service)
+		return Invalidf("cannot scale %s/%s: a global service runs once on each node that matches its constraints",
+			app.Name, service)
 	case app.Services[i].ScaledByRules():
 		return Invalidf("cannot scale %s/%s: its rules choose the number of replicas", app.Name, service).
 			WithHint("change its autoscale or its grow and shrink rules in the Compose file, and deploy again")
 	case n < 0 || n > workload.MaxReplicas:
-		return Invalidf("scale %s/%s: invalid replica count %d: must be between 0 and %d", app.Name, service, n, workload.MaxReplicas)
+		return Invalidf("scale %s/%s: invalid replica count %d: must be between 0 and %d",
+			app.Name, service, n, workload.MaxReplicas)
 	}
 	app.Services[i].Replicas = n
 	return nil
@@ -589,11 +628,15 @@ func (s *Service) setStopped(ctx context.Context, name string, services []string
 		}
 		var stopped []string
 		for _, have := range app.Services {
-			if named := slices.Contains(services, have.Name); named && stop || !named && len(services) > 0 && r.Stops(have.Name) {
+			named := slices.Contains(services, have.Name)
+			staysStopped := !named && len(services) > 0 && r.Stops(have.Name)
+			if (named && stop) || staysStopped {
 				stopped = append(stopped, have.Name)
 			}
 		}
-		if r.Stopped, r.StoppedServices = stop && (r.Stopped || len(services) == 0), stopped; r.Stopped {
+		r.Stopped = stop && (r.Stopped || len(services) == 0)
+		r.StoppedServices = stopped
+		if r.Stopped {
 			r.StoppedServices = nil
 		}
 		return nil
@@ -601,7 +644,8 @@ func (s *Service) setStopped(ctx context.Context, name string, services []string
 }
 
 func noService(app, service string) error {
-	return NotFoundf("app %s has no service %q", app, topology.Shorten(service)).WithHint("run `piccolo app show %s` to list the services", app)
+	return NotFoundf("app %s has no service %q", app, topology.Shorten(service)).
+		WithHint("run `piccolo app show %s` to list the services", app)
 }
 
 // RestartRequest selects services of an app.
@@ -627,7 +671,8 @@ var RestartApp = op.Op[RestartRequest, Deployment]{
 }
 
 func (s *Service) restartApp(ctx context.Context, p auth.Principal, req RestartRequest) (Deployment, error) {
-	name, services := req.App, req.Services
+	name := req.App
+	services := req.Services
 	if s.actsLocally(p) {
 		return s.actLocally(ctx, p, name, services, workload.LocalRestart)
 	}
@@ -654,13 +699,19 @@ func (s *Service) restartApp(ctx context.Context, p auth.Principal, req RestartR
 			}
 			turns[w] = max(turns[w], failed[w]) + 1
 		}
-		r.Turns, r.Stopped = turns, false
-		r.StoppedServices = slices.DeleteFunc(slices.Clone(r.StoppedServices), func(s string) bool { return slices.Contains(wanted, s) })
+		r.Turns = turns
+		r.Stopped = false
+		isWanted := func(s string) bool { return slices.Contains(wanted, s) }
+		r.StoppedServices = slices.DeleteFunc(slices.Clone(r.StoppedServices), isWanted)
 		return nil
 	})
 }
 
-func (s *Service) edit(ctx context.Context, name string, edit func(*workload.AppRecord, workload.Rollout, workload.App) error) (d Deployment, err error) {
+func (s *Service) edit(
+	ctx context.Context,
+	name string,
+	edit func(*workload.AppRecord, workload.Rollout, workload.App) error,
+) (d Deployment, err error) {
 	_, app, err := s.AppRecords.App(name)
 	if err != nil {
 		return d, noApp(name, err)
@@ -673,7 +724,13 @@ func (s *Service) edit(ctx context.Context, name string, edit func(*workload.App
 	if err != nil {
 		return d, noApp(name, err)
 	}
-	return Deployment{App: name, Revision: record.Revision, Generation: record.Generation, Changed: record.Generation != before, Stopped: record.Stopped}, nil
+	return Deployment{
+		App:        name,
+		Revision:   record.Revision,
+		Generation: record.Generation,
+		Changed:    record.Generation != before,
+		Stopped:    record.Stopped,
+	}, nil
 }
 
 // noApp classifies err and names the app in a not-found error. It returns nil for nil.

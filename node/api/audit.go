@@ -34,16 +34,32 @@ func Origin(ctx context.Context) string {
 	return from
 }
 
-func (s *Service) entry(ctx context.Context, p auth.Principal, action auth.Action, operation, resource string) auth.AuditEntry {
+func (s *Service) entry(
+	ctx context.Context,
+	p auth.Principal,
+	action auth.Action,
+	operation, resource string,
+) auth.AuditEntry {
 	return auth.AuditEntry{
-		At: s.Now(), Principal: p.String(), User: p.User(), From: Origin(ctx), Action: action.String(),
-		Operation: topology.Shorten(operation), Resource: topology.Shorten(auth.Redact(resource)), Outcome: auth.OutcomeOK,
+		At:        s.Now(),
+		Principal: p.String(),
+		User:      p.User(),
+		From:      Origin(ctx),
+		Action:    action.String(),
+		Operation: topology.Shorten(operation),
+		Resource:  topology.Shorten(auth.Redact(resource)),
+		Outcome:   auth.OutcomeOK,
 	}
 }
 
 // audit starts auditing a change. The caller makes the change with the returned context and defers record with a
 // pointer to its error.
-func (s *Service) audit(ctx context.Context, p auth.Principal, action auth.Action, operation, resource string) (_ context.Context, record func(*error)) {
+func (s *Service) audit(
+	ctx context.Context,
+	p auth.Principal,
+	action auth.Action,
+	operation, resource string,
+) (_ context.Context, record func(*error)) {
 	return s.begin(ctx, p, s.entry(ctx, p, action, operation, resource))
 }
 
@@ -70,7 +86,8 @@ func (s *Service) record(p auth.Principal, e auth.AuditEntry, err error) {
 	case err != nil && p.Kind == auth.KindNode && !s.belongs(p.ID):
 	case s.Administration != nil:
 		s.Administration.Record(e)
-	case s.Recorder != nil && (err == nil || e.Outcome == auth.OutcomeDenied): // other errors mean that a sub rejected a master-only operation
+	case s.Recorder != nil && (err == nil || e.Outcome == auth.OutcomeDenied):
+		// other errors mean that a sub rejected a master-only operation
 		s.Recorder.Record(e)
 	}
 }
@@ -103,9 +120,13 @@ func (s *Service) listAudit(ctx context.Context, _ auth.Principal, q AuditQuery)
 	}
 	all, err := s.Audit.Entries(ctx)
 	all = slices.DeleteFunc(all, func(e auth.AuditEntry) bool {
-		user, app := q.User == "" || e.User == q.User, q.App == "" || e.App == q.App
+		user := q.User == "" || e.User == q.User
+		app := q.App == "" || e.App == q.App
 		if e.Sequence == 0 && e.User == "" { // format 0 has neither field
-			user = user || e.Principal == "admin "+q.User || q.User == "root" && e.Principal == auth.Local("", topology.RoleMaster).String()
+			user = user || e.Principal == "admin "+q.User
+			if !user && q.User == "root" {
+				user = e.Principal == auth.Local("", topology.RoleMaster).String()
+			}
 			app = app || e.Action == string(auth.AppsWrite) && e.Resource == q.App
 		}
 		return !user || !app || e.At.Before(q.Since)

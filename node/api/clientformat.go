@@ -25,6 +25,8 @@ func (s *Service) keepsUnknown(ctx context.Context, app workload.App) error {
 	if needs.Format <= max(format, app.Requires().Format, 1) { // format 1 sends no header
 		return nil
 	}
-	return Conflictf("deploy %s: the app uses %s, which this client does not support and would remove", app.Name, needs.Key).
-		WithHint("upgrade the client; to remove the settings on purpose, send the header %s: %d", FormatHeader, needs.Format)
+	return Conflictf("deploy %s: the app uses %s, which this client does not support and would remove",
+		app.Name, needs.Key).
+		WithHint("upgrade the client; to remove the settings on purpose, send the header %s: %d",
+			FormatHeader, needs.Format)
 }

@@ -71,7 +71,11 @@ var SetRecoveryKey = op.Op[RecoveryKeyRequest, workload.RecoveryKey]{
 	Audit: func(RecoveryKeyRequest) (string, string) { return "set recovery key", "key" },
 }
 
-func (s *Service) setRecoveryKey(ctx context.Context, _ auth.Principal, r RecoveryKeyRequest) (key workload.RecoveryKey, err error) {
+func (s *Service) setRecoveryKey(
+	ctx context.Context,
+	_ auth.Principal,
+	r RecoveryKeyRequest,
+) (key workload.RecoveryKey, err error) {
 	if err := clusterbackup.ValidateRecipient(r.Recipient); err != nil {
 		return key, Invalidf("set the recovery key: %w", err)
 	}

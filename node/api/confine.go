@@ -27,7 +27,8 @@ type HostVolumes interface {
 }
 
 func forbidden(p auth.Principal, format string, args ...any) error {
-	return Classify(fmt.Errorf("%w: %s may not do this: %s", auth.ErrDenied, p, fmt.Sprintf(format, args...))).WithHint("ask an administrator")
+	return Classify(fmt.Errorf("%w: %s may not do this: %s", auth.ErrDenied, p, fmt.Sprintf(format, args...))).
+		WithHint("ask an administrator")
 }
 
 func withHostAccess(p auth.Principal, app workload.App) error {
@@ -56,7 +57,8 @@ func (s *Service) inUse(name string) usage {
 	}
 	out := usage{}
 	for app, used := range numbers {
-		out[app] = slices.DeleteFunc(s.AppRecords.Revisions(app), func(a workload.App) bool { return !slices.Contains(used, a.Revision) })
+		unused := func(a workload.App) bool { return !slices.Contains(used, a.Revision) }
+		out[app] = slices.DeleteFunc(s.AppRecords.Revisions(app), unused)
 	}
 	return out
 }
@@ -100,7 +102,8 @@ func (s *Service) mayEndSource(ctx context.Context, p auth.Principal, app string
 	case record.Source.Secret != "" && p.Confined():
 		return nil, forbidden(p, "app %s is deployed from Git with a secret", app)
 	}
-	return []string{"after this deploy, app " + app + " no longer follows its Git repository; run `piccolo deploy --from` to follow it again"}, nil
+	return []string{"after this deploy, app " + app + " no longer follows its Git repository; " +
+		"run `piccolo deploy --from` to follow it again"}, nil
 }
 
 // mayEnter checks that p may run a command in a container. It also checks the container itself, which may be left over
@@ -109,7 +112,8 @@ func (s *Service) mayEnter(ctx context.Context, p auth.Principal, node string, c
 	if !p.Confined() {
 		return nil
 	}
-	app, cluster := c.Labels[workload.LabelApp], c.Labels[workload.LabelCluster]
+	app := c.Labels[workload.LabelApp]
+	cluster := c.Labels[workload.LabelCluster]
 	used := s.inUse(app)
 	if len(used[app]) == 0 || cluster != "" && cluster != s.Knowledge.Topology().ID {
 		return forbidden(p, "the container does not belong to an app")
@@ -125,7 +129,8 @@ func (s *Service) mayEnter(ctx context.Context, p auth.Principal, node string, c
 	if err != nil {
 		return Classify(err)
 	}
-	if slices.ContainsFunc(plan.Stop, func(x workload.PlanChange) bool { return x.Instance == c.Labels[workload.LabelInstance] }) {
+	isThisInstance := func(x workload.PlanChange) bool { return x.Instance == c.Labels[workload.LabelInstance] }
+	if slices.ContainsFunc(plan.Stop, isThisInstance) {
 		return forbidden(p, "container %s is being stopped", c.Name)
 	}
 	return nil
@@ -148,7 +153,8 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 	}
 	now := used[app.Name] // the app may keep what an administrator has granted it
 	for _, service := range app.Services {
-		if service.Logs.Remote() && !slices.ContainsFunc(now, func(a workload.App) bool { return a.SendsLogs(service.Logs) }) {
+		sendsSameLogs := func(a workload.App) bool { return a.SendsLogs(service.Logs) }
+		if service.Logs.Remote() && !slices.ContainsFunc(now, sendsSameLogs) {
 			return forbidden(p, "service %s sends its logs to a custom address", service.Name)
 		}
 		if key := newHook(now, service); key != "" && !may(p, auth.ContainersExec) {
@@ -156,12 +162,14 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 		}
 		for _, r := range service.Rules {
 			if r.Do == workload.DoExec && !may(p, auth.ContainersExec) && !runsCommand(now, service.Name, r) {
-				return forbidden(p, "rule %s of service %s runs a new command in a container, which requires the right to exec", r.Name, service.Name)
+				return forbidden(p, "rule %s of service %s runs a new command in a container, "+
+					"which requires the right to exec", r.Name, service.Name)
 			}
 		}
 	}
 	if name := newDelivery(app, s.AppRecords.Revisions(app.Name)); name != "" && !may(p, auth.ContainersExec) {
-		return forbidden(p, "the deploy changes the files in %s, which requires the right to exec", workload.OwnPath(app.Name, name))
+		return forbidden(p, "the deploy changes the files in %s, which requires the right to exec",
+			workload.OwnPath(app.Name, name))
 	}
 	granted := func(a workload.App) bool { return a.Broker != nil && a.Broker.URL == app.Broker.URL }
 	if app.Broker != nil && app.Broker.URL != "" && !slices.ContainsFunc(now, granted) {
@@ -211,7 +219,10 @@ func newDelivery(app workload.App, revisions []workload.App) string {
 func runsCommand(revisions []workload.App, service string, rule workload.Rule) bool {
 	return slices.ContainsFunc(revisions, func(a workload.App) bool {
 		s := a.Service(service)
-		return s != nil && slices.ContainsFunc(s.Rules, func(r workload.Rule) bool { return slices.Equal(r.Command, rule.Command) && r.User == rule.User })
+		sameCommand := func(r workload.Rule) bool {
+			return slices.Equal(r.Command, rule.Command) && r.User == rule.User
+		}
+		return s != nil && slices.ContainsFunc(s.Rules, sameCommand)
 	})
 }
 
@@ -235,7 +246,9 @@ func (s *Service) mayDisplace(p auth.Principal, app workload.App, used usage) er
 	low := func(a workload.App) bool {
 		return slices.ContainsFunc(a.Services, func(s workload.Service) bool { return s.Priority.Rank() < 0 })
 	}
-	others := slices.DeleteFunc(used.outOfReach(p), func(name string) bool { return !slices.ContainsFunc(used[name], low) })
+	others := slices.DeleteFunc(used.outOfReach(p), func(name string) bool {
+		return !slices.ContainsFunc(used[name], low)
+	})
 	if len(others) == 0 {
 		return nil
 	}
@@ -258,8 +271,10 @@ func (u usage) mayClaim(p auth.Principal, app workload.App) error {
 	})
 	for _, name := range u.outOfReach(p) {
 		for _, other := range u[name] {
-			if err := cmp.Or(portsFree(app, now, other), hostsFree(app, now, other), namesFree(app, claims, other)); err != nil {
-				return Conflictf("deploy %s: %w", app.Name, err).WithHint("choose a different one, or ask an administrator")
+			conflict := cmp.Or(portsFree(app, now, other), hostsFree(app, now, other), namesFree(app, claims, other))
+			if conflict != nil {
+				return Conflictf("deploy %s: %w", app.Name, conflict).
+					WithHint("choose a different one, or ask an administrator")
 			}
 		}
 	}
@@ -267,7 +282,8 @@ func (u usage) mayClaim(p auth.Principal, app workload.App) error {
 }
 
 func portsFree(app workload.App, now []workload.App, other workload.App) error {
-	held, theirs := portsOf(now...), portsOf(other)
+	held := portsOf(now...)
+	theirs := portsOf(other)
 	if len(other.Hosts()) > 0 {
 		theirs = append(theirs, workload.WebPorts()...)
 	}
@@ -317,7 +333,8 @@ func namesFree(app workload.App, claims []workload.NameClaim, other workload.App
 		case other.Claims(c):
 			return fmt.Errorf("the name %s belongs to another app on network %s", c.Name, c.Network)
 		case dotted && domain != app.Name:
-			return fmt.Errorf("the name %s would shadow a domain or a service for another app on network %s", c.Name, c.Network)
+			return fmt.Errorf("the name %s would shadow a domain or a service for another app on network %s",
+				c.Name, c.Network)
 		}
 	}
 	return nil
@@ -335,10 +352,12 @@ func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.A
 		for _, image := range service.Spec.Images() {
 			impersonates := func(o workload.Service) bool { // a local image name contains only a prefix of the digest
 				return slices.ContainsFunc(o.Spec.Images(), func(other string) bool {
-					return workload.LocalImage(other) == workload.LocalImage(image) && digestOf(other) != digestOf(image)
+					sameName := workload.LocalImage(other) == workload.LocalImage(image)
+					return sameName && digestOf(other) != digestOf(image)
 				})
 			}
-			if slices.ContainsFunc(others, func(a workload.App) bool { return slices.ContainsFunc(a.Services, impersonates) }) {
+			hasImpersonator := func(a workload.App) bool { return slices.ContainsFunc(a.Services, impersonates) }
+			if slices.ContainsFunc(others, hasImpersonator) {
 				return forbidden(p, "image %s has the same local name as another app's image", image)
 			}
 		}
@@ -359,7 +378,9 @@ func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.A
 		name := workload.NetworkName(app.Name, key, n)
 		uses := func(a workload.App) bool { return a.UsesNetwork(name) }
 		switch {
-		case slices.ContainsFunc(now, func(a workload.App) bool { return uses(a) && a.Networks[a.NetworkNamed(name)].Name == n.Name }):
+		case slices.ContainsFunc(now, func(a workload.App) bool {
+			return uses(a) && a.Networks[a.NetworkNamed(name)].Name == n.Name
+		}):
 		case slices.ContainsFunc(others, uses):
 			return forbidden(p, "network %s is also used by another app", name)
 		case n.External || n.Name != "": // root may have created it on a node, with any driver
@@ -381,12 +402,14 @@ func digestOf(image string) string {
 func (u usage) mayOwnFile(p auth.Principal, kind workload.FileKind, f workload.File) error {
 	switch {
 	case !p.Sees(f.App):
-		return forbidden(p, "%s %s was not deployed with any of these apps: %s", kind, f.Name, strings.Join(p.Rights.Apps, ", "))
+		return forbidden(p, "%s %s was not deployed with any of these apps: %s",
+			kind, f.Name, strings.Join(p.Rights.Apps, ", "))
 	case kind == workload.KindSecret && f.App == "" && strings.HasPrefix(f.Name, workload.RegistrySecret("")):
 		return forbidden(p, "secret %s holds registry credentials", f.Name)
 	}
 	for _, user := range append(slices.Clone(f.UsedBy), f.App) {
-		ofPiccolo := user == workload.UsedByAlerts || user == workload.UsedByLogs || user == workload.UsedBySources || user == workload.UsedByACME
+		ofPiccolo := user == workload.UsedByAlerts || user == workload.UsedByLogs ||
+			user == workload.UsedBySources || user == workload.UsedByACME
 		if ofPiccolo || user != "" && u.mayReach(p, user) != nil {
 			if !p.Sees(user) {
 				user = "another app"
@@ -426,19 +449,22 @@ func (s *Service) mayPush(ctx context.Context, p auth.Principal, ref workload.Im
 	}
 	used := s.inUse("")
 	for _, name := range used.outOfReach(p) {
-		if slices.ContainsFunc(used[name], func(a workload.App) bool { return slices.Contains(imagesOf(a), ref.Tagged()) }) {
+		usesImage := func(a workload.App) bool { return slices.Contains(imagesOf(a), ref.Tagged()) }
+		if slices.ContainsFunc(used[name], usesImage) {
 			return forbidden(p, "image %s belongs to another app", ref.Tagged())
 		}
 	}
 	pushed := slices.DeleteFunc(s.ImageIndex.Images(), func(i workload.Image) bool { return i.By != p.String() })
 	if p.Limited() && len(pushed) >= maxOwnImages {
-		return forbidden(p, "this user has reached the limit of %d images; ask an administrator to remove unused images", len(pushed))
+		return forbidden(p, "this user has reached the limit of %d images; "+
+			"ask an administrator to remove unused images", len(pushed))
 	}
 	return nil
 }
 
 func namedAfterOwnApp(p auth.Principal, ref workload.ImageRef) bool {
-	return slices.ContainsFunc(p.Rights.Apps, func(app string) bool { return ref.Name == app || strings.HasPrefix(ref.Name, app+"-") })
+	namedAfter := func(app string) bool { return ref.Name == app || strings.HasPrefix(ref.Name, app+"-") }
+	return slices.ContainsFunc(p.Rights.Apps, namedAfter)
 }
 
 // seesImage reports whether one of p's apps uses an image, or p could have pushed it.

@@ -48,14 +48,25 @@ type ConsoleSession struct {
 // ConsoleSession returns p's permissions. It needs no quorum, because the console must still open when quorum is lost.
 func (s *Service) ConsoleSession(p auth.Principal) (ConsoleSession, error) {
 	if p.Kind == auth.KindNode {
-		return ConsoleSession{}, &Error{Kind: KindDenied, Err: auth.ErrDenied, Message: "a node certificate cannot be used for the console"}
+		return ConsoleSession{}, &Error{
+			Kind:    KindDenied,
+			Err:     auth.ErrDenied,
+			Message: "a node certificate cannot be used for the console",
+		}
 	}
 	out := ConsoleSession{
-		User: p.User(), Role: auth.RoleAdmin, Apps: []string{}, Now: s.Now().UTC(), Cluster: s.Knowledge.Topology().Name,
-		Node: s.Self.Status().Name, Masters: s.MasterOrigins(), UploadLimit: MaxUpload,
+		User:        p.User(),
+		Role:        auth.RoleAdmin,
+		Apps:        []string{},
+		Now:         s.Now().UTC(),
+		Cluster:     s.Knowledge.Topology().Name,
+		Node:        s.Self.Status().Name,
+		Masters:     s.MasterOrigins(),
+		UploadLimit: MaxUpload,
 	}
 	if p.Rights != nil {
-		out.Role, out.Apps = p.Rights.Role, append(out.Apps, p.Rights.Apps...)
+		out.Role = p.Rights.Role
+		out.Apps = append(out.Apps, p.Rights.Apps...)
 	}
 	for _, action := range auth.Actions() {
 		if may(p, action) {
@@ -67,7 +78,8 @@ func (s *Service) ConsoleSession(p auth.Principal) (ConsoleSession, error) {
 
 // MasterOrigins returns the web origins of the masters, with lost masters last.
 func (s *Service) MasterOrigins() []string {
-	living, lost := []string{}, []string{}
+	living := []string{}
+	lost := []string{}
 	for _, n := range s.Knowledge.Nodes() {
 		switch origin := "https://" + workload.HostPort(n.IP, n.APIPort); {
 		case n.Role != topology.RoleMaster || n.APIPort == 0:

@@ -31,17 +31,30 @@ var ListContainers = op.Op[ContainersQuery, []workload.Container]{
 	Needs: auth.ContainersRead, On: op.Filtered[ContainersQuery], ServedBy: op.AnyNode,
 }
 
-func (s *Service) listContainers(ctx context.Context, p auth.Principal, q ContainersQuery) ([]workload.Container, error) {
+func (s *Service) listContainers(
+	ctx context.Context,
+	p auth.Principal,
+	q ContainersQuery,
+) ([]workload.Container, error) {
 	return s.containers(ctx, p, "", q), nil
 }
 
 // ListNodeContainers lists a node's containers, sorted by name.
 var ListNodeContainers = op.Op[NodeContainersQuery, []workload.Container]{
-	ID: "listNodeContainers", Route: "GET /api/v1/nodes/{id}/containers", Summary: "list the containers of a node",
-	Needs: auth.ContainersRead, On: op.Filtered[NodeContainersQuery], ServedBy: op.AnyNode, Flags: op.OwnNode | op.NoWait,
+	ID:       "listNodeContainers",
+	Route:    "GET /api/v1/nodes/{id}/containers",
+	Summary:  "list the containers of a node",
+	Needs:    auth.ContainersRead,
+	On:       op.Filtered[NodeContainersQuery],
+	ServedBy: op.AnyNode,
+	Flags:    op.OwnNode | op.NoWait,
 }
 
-func (s *Service) listNodeContainers(ctx context.Context, p auth.Principal, q NodeContainersQuery) ([]workload.Container, error) {
+func (s *Service) listNodeContainers(
+	ctx context.Context,
+	p auth.Principal,
+	q NodeContainersQuery,
+) ([]workload.Container, error) {
 	n, err := s.findFresh(ctx, q.Node)
 	if denied := auth.Authorize(p, auth.ContainersRead, auth.Resource{Owner: n.ID, Filtered: true}); denied != nil {
 		return nil, denied // do not reveal which names exist
@@ -52,7 +65,12 @@ func (s *Service) listNodeContainers(ctx context.Context, p auth.Principal, q No
 	return s.containers(ctx, p, n.ID, q.ContainersQuery), nil
 }
 
-func (s *Service) containers(ctx context.Context, p auth.Principal, node string, q ContainersQuery) []workload.Container {
+func (s *Service) containers(
+	ctx context.Context,
+	p auth.Principal,
+	node string,
+	q ContainersQuery,
+) []workload.Container {
 	list := visible(p, s.Knowledge.Containers(node), seeContainer)
 	lean.SortFunc(list, func(a, b workload.Container) int {
 		return strings.Compare(a.NodeName+"\x00"+a.Name, b.NodeName+"\x00"+b.Name)

@@ -6,9 +6,9 @@
 //
 // # Elections and restarts
 //
-// One rule covers them, and an operation needs no code for it. The gate holds a request until this master is up to date,
-// for as long as store.Member.WithTimeout allows. If it gives up, the error is NotStarted, and the client tries the next
-// master. Once the handler of a change has been called, no error is NotStarted. If a change among the masters or a lost
-// connection then ends the request, its error is an op.ErrInterrupted and says that the outcome is unknown. The client
-// repeats such a request only if it is a read, or if the operation declares it Repeatable.
+// One rule covers them, and an operation needs no code for it. The gate holds a request until this master is up to
+// date, for as long as store.Member.WithTimeout allows. If it gives up, the error is NotStarted, and the client tries
+// the next master. Once the handler of a change has been called, no error is NotStarted. If a change among the masters
+// or a lost connection then ends the request, its error is an op.ErrInterrupted and says that the outcome is unknown.
+// The client repeats such a request only if it is a read, or if the operation declares it Repeatable.
 package api

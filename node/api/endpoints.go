@@ -25,7 +25,8 @@ type Endpoint struct {
 
 // endpoints returns an app's endpoints in the order of its instances.
 func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatus) []Endpoint {
-	addresses, chosen := map[string]string{}, map[string][]workload.Port{}
+	addresses := map[string]string{}
+	chosen := map[string][]workload.Port{}
 	for _, n := range s.Knowledge.Nodes() {
 		addresses[n.ID] = n.IP
 	}
@@ -60,7 +61,8 @@ func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatu
 			host := p.HostIP
 			if ip := net.ParseIP(host); ip == nil || ip.IsUnspecified() {
 				host = addresses[i.Node]
-				if follows := cluster.Follows == app.Name+"/"+i.Service || cluster.Follows == "" && p.HostPort == 53; follows && cluster.Holder == i.NodeName && cluster.Address.IsValid() {
+				follows := cluster.Follows == app.Name+"/"+i.Service || (cluster.Follows == "" && p.HostPort == 53)
+				if follows && cluster.Holder == i.NodeName && cluster.Address.IsValid() {
 					host = cluster.Address.String()
 				}
 			}
@@ -75,7 +77,8 @@ func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatu
 // offering returns the address of a node whose port list satisfies open, preferring this node, and a hint that names
 // the nodes where the port is closed.
 func (s *Service) offering(open func(topology.PortList) bool) (host, hint string) {
-	self, own := s.Self.Status().ID, ""
+	self := s.Self.Status().ID
+	own := ""
 	var closed []string
 	for _, n := range s.Knowledge.Nodes() {
 		if n.ID == self {
@@ -136,7 +139,10 @@ func scheme(p workload.PublishedPort) string {
 		return p.Protocol
 	case slices.Contains([]int{443, 8443, 9443}, p.ContainerPort):
 		return "https"
-	case slices.Contains([]int{21, 22, 23, 25, 53, 110, 139, 143, 389, 445, 465, 554, 587, 636, 853, 993, 995, 1433, 1883, 1935, 2222, 3306, 5432, 5672, 6379, 8883, 11211, 27017}, p.ContainerPort):
+	case slices.Contains([]int{
+		21, 22, 23, 25, 53, 110, 139, 143, 389, 445, 465, 554, 587, 636, 853, 993, 995,
+		1433, 1883, 1935, 2222, 3306, 5432, 5672, 6379, 8883, 11211, 27017,
+	}, p.ContainerPort):
 		return "tcp"
 	}
 	return "http"
@@ -146,13 +152,15 @@ func scheme(p workload.PublishedPort) string {
 func (s *Service) hosts(app workload.App, instances []workload.InstanceStatus) []Endpoint {
 	var out []Endpoint
 	for _, v := range app.Services {
-		if v.Web == nil || !slices.ContainsFunc(instances, func(i workload.InstanceStatus) bool { return i.Service == v.Name && i.State.Runs() }) {
+		runsService := func(i workload.InstanceStatus) bool { return i.Service == v.Name && i.State.Runs() }
+		if v.Web == nil || !slices.ContainsFunc(instances, runsService) {
 			continue
 		}
 		e := Endpoint{Service: v.Name, URL: "https://" + v.Web.Host + v.Web.Path}
 		if s.Networking != nil {
 			n, _ := s.Networking.Network()
-			if !slices.ContainsFunc(n.Hosts(), func(w workload.Web) bool { return w.Host == v.Web.Host && w.Trusted }) && v.Web.Secret == "" {
+			isTrustedHost := func(w workload.Web) bool { return w.Host == v.Web.Host && w.Trusted }
+			if !slices.ContainsFunc(n.Hosts(), isTrustedHost) && v.Web.Secret == "" {
 				e.Hint = "browsers show a warning until they trust the cluster's certificate"
 				if v.Web.Access.BasicAuth == "" {
 					e.Hint += "; http://" + v.Web.Host + " works too"

@@ -112,7 +112,10 @@ func (e *Error) Is(target error) bool { return target == op.ErrInterrupted && e.
 // mastersChanged reports whether the cause of e is that this master has stopped, or has lost its quorum or leadership.
 func (e *Error) mastersChanged() bool {
 	is := func(target error) bool { return errors.Is(e.Err, target) }
-	return e.Kind == KindUnavailable && (is(storeerr.ErrClosed) || is(context.Canceled) || is(storeerr.ErrNoQuorum) || is(storeerr.ErrDeposed))
+	if e.Kind != KindUnavailable {
+		return false
+	}
+	return is(storeerr.ErrClosed) || is(context.Canceled) || is(storeerr.ErrNoQuorum) || is(storeerr.ErrDeposed)
 }
 
 // NotStarted classifies the error of a request that has had no effect, and sets Error.NotStarted if another master or a
@@ -132,7 +135,8 @@ var errOutcomeUnknown = errors.New("the request may or may not have taken effect
 // OutcomeUnknown returns e with a message that says that the request may have taken effect.
 func (e *Error) OutcomeUnknown() *Error {
 	if !errors.Is(e, errOutcomeUnknown) {
-		e.Message, e.Err = e.Message+"; "+errOutcomeUnknown.Error(), errors.Join(e.Err, errOutcomeUnknown)
+		e.Message += "; " + errOutcomeUnknown.Error()
+		e.Err = errors.Join(e.Err, errOutcomeUnknown)
 	}
 	return e
 }
@@ -206,9 +210,11 @@ func Classify(err error) *Error {
 		return nil
 	}
 	e := classify(err)
-	if dns, ok := errors.AsType[*net.DNSError](err); ok && e.Hint == "" && strings.HasSuffix(strings.TrimSuffix(dns.Name, "."), ".local") {
+	dns, isDNS := errors.AsType[*net.DNSError](err)
+	if isDNS && e.Hint == "" && strings.HasSuffix(strings.TrimSuffix(dns.Name, "."), ".local") {
 		local := *e
-		return local.WithHint(".local names need Avahi for mDNS on the machine that looks them up: install avahi-daemon there, or use the IP address")
+		return local.WithHint(".local names need Avahi for mDNS on the machine that looks them up: " +
+			"install avahi-daemon there, or use the IP address")
 	}
 	return e
 }
@@ -229,9 +235,12 @@ func classify(err error) *Error {
 	case errors.As(err, &h):
 		e.Hint = h.Hint()
 	case errors.Is(err, storeerr.ErrDiskFull):
-		e.Hint = "free up space on that disk, for example with `podman image prune --all` or `piccolo volume rm`, and the master recovers automatically; until then it only serves reads and removals, so make other changes on a master with free space"
+		e.Hint = "free up space on that disk, for example with `podman image prune --all` or `piccolo volume rm`, " +
+			"and the master recovers automatically; until then it only serves reads and removals, " +
+			"so make other changes on a master with free space"
 	case errors.Is(err, storeerr.ErrNoQuorum):
-		e.Hint = "too few masters are reachable, or their disks are too busy; run `piccolo status` on a master to see which are lost and what to do"
+		e.Hint = "too few masters are reachable, or their disks are too busy; " +
+			"run `piccolo status` on a master to see which are lost and what to do"
 	}
 	return e
 }
@@ -350,7 +359,8 @@ func ProblemOf(e *Error, status int, path string) Problem {
 		p.Findings = invalid.Findings[:min(len(invalid.Findings), 20)]
 	}
 	if status != 0 && status != p.Status {
-		p.Status, p.Title = status, http.StatusText(status)
+		p.Status = status
+		p.Title = http.StatusText(status)
 	}
 	return p
 }

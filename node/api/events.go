@@ -131,16 +131,27 @@ func (r Remembered) Has(e Event) bool {
 
 // EventOf converts an entry of a node's history to an Event.
 func EventOf(node string, p workload.Past) Event {
-	e := Event{At: p.At, Kind: p.Topic, Node: node, Message: p.Message, Severity: p.Severity, Sequence: p.Sequence, ClockUntrusted: !p.Trusted, Data: p.Data}
+	e := Event{
+		At:             p.At,
+		Kind:           p.Topic,
+		Node:           node,
+		Message:        p.Message,
+		Severity:       p.Severity,
+		Sequence:       p.Sequence,
+		ClockUntrusted: !p.Trusted,
+		Data:           p.Data,
+	}
 	switch {
 	case p.Gap != nil:
-		e.Kind, e.Severity = "Gap", string(workload.SeverityWarning)
+		e.Kind = "Gap"
+		e.Severity = string(workload.SeverityWarning)
 		e.Message = fmt.Sprintf("%d entries are missing (%d to %d): %s", p.Gap.Count, p.Gap.From, p.Gap.To, p.Gap.Why)
 		if p.Gap.Count == 0 {
 			e.Message = fmt.Sprintf("entries may be missing (%d to %d): %s", p.Gap.From, p.Gap.To, p.Gap.Why)
 		}
 	case p.Kind == workload.PastAlert:
-		e.Kind, e.Message = "Alert", p.Topic+" "+p.Message
+		e.Kind = "Alert"
+		e.Message = p.Topic + " " + p.Message
 	case e.Kind == "":
 		e.Kind = "Event"
 	}
@@ -164,7 +175,8 @@ func (s *Service) AuthorizeWatch(p auth.Principal, kinds []string) error {
 	}
 	for _, kind := range kinds {
 		if !slices.Contains(WatchKinds(), kind) {
-			return Invalidf("watch: unknown kind %q", topology.Shorten(kind)).WithHint("use any of %s, separated by commas", strings.Join(WatchKinds(), ", "))
+			return Invalidf("watch: unknown kind %q", topology.Shorten(kind)).
+				WithHint("use any of %s, separated by commas", strings.Join(WatchKinds(), ", "))
 		}
 		if err := auth.Authorize(p, cmp.Or(needs[kind], auth.NodesRead), auth.Filtered()); err != nil {
 			return Classify(err)

@@ -19,10 +19,23 @@ type Files interface {
 	Files(kind workload.FileKind) []workload.File
 	// File returns a file with its content.
 	File(kind workload.FileKind, name string) (workload.File, error)
-	PutFile(ctx context.Context, kind workload.FileKind, name string, content []byte, by string) (workload.File, bool, error)
+	PutFile(
+		ctx context.Context,
+		kind workload.FileKind,
+		name string,
+		content []byte,
+		by string,
+	) (workload.File, bool, error)
 	// BringFile stores content deployed with an app under a generated name. limited restricts the app to its share of
 	// the cluster's limits.
-	BringFile(ctx context.Context, kind workload.FileKind, app, name string, content []byte, by string, limited bool) (workload.File, bool, error)
+	BringFile(
+		ctx context.Context,
+		kind workload.FileKind,
+		app, name string,
+		content []byte,
+		by string,
+		limited bool,
+	) (workload.File, bool, error)
 	RemoveFile(ctx context.Context, kind workload.FileKind, name string) error
 	// FileFor returns a file to a node whose plan has an instance that uses it.
 	FileFor(ctx context.Context, connection, node string, kind workload.FileKind, name string) (workload.File, error)
@@ -35,8 +48,8 @@ type FileContent struct {
 	// App is the app whose Compose file defines the file. If it is set, each version is stored as a separate file, so
 	// that earlier revisions keep their content, and the response has the generated name.
 	App string `json:"app,omitempty"`
-	// Base names a secret with a directory of App's project. Content is then a tar.gz archive, to which the files of Base
-	// that it lacks are added, except those in Deleted.
+	// Base names a secret with a directory of App's project. Content is then a tar.gz archive, to which the files of
+	// Base that it lacks are added, except those in Deleted.
 	Base    string   `json:"base,omitempty"`
 	Deleted []string `json:"deleted,omitempty"`
 }
@@ -107,14 +120,16 @@ type filesOf struct {
 }
 
 func (s filesOf) list(_ context.Context, p auth.Principal, _ op.None) ([]workload.File, error) {
-	files, revisions := s.FileStore.Files(s.kind), map[string][]workload.App{}
+	files := s.FileStore.Files(s.kind)
+	revisions := map[string][]workload.App{}
 	for n, f := range files {
 		if f.App == "" || s.kind != workload.KindSecret {
 			continue
 		} else if revisions[f.App] == nil {
 			revisions[f.App] = s.AppRecords.Revisions(f.App)
 		}
-		files[n].Project = slices.ContainsFunc(revisions[f.App], func(a workload.App) bool { return a.Uploaded(f.Name) })
+		uploadedIt := func(a workload.App) bool { return a.Uploaded(f.Name) }
+		files[n].Project = slices.ContainsFunc(revisions[f.App], uploadedIt)
 	}
 	return visible(p, files, seeFile), nil
 }
@@ -134,7 +149,12 @@ func (s *Service) getConfig(_ context.Context, p auth.Principal, name string) (w
 }
 
 // PutFile runs PutSecret or PutConfig.
-func (s *Service) PutFile(ctx context.Context, p auth.Principal, kind workload.FileKind, r FileRequest) (FileChanged, error) {
+func (s *Service) PutFile(
+	ctx context.Context,
+	p auth.Principal,
+	kind workload.FileKind,
+	r FileRequest,
+) (FileChanged, error) {
 	switch kind {
 	case workload.KindSecret:
 		return PutSecret.Run(ctx, s.Router, p, r)
@@ -145,7 +165,9 @@ func (s *Service) PutFile(ctx context.Context, p auth.Principal, kind workload.F
 }
 
 func (s filesOf) put(ctx context.Context, p auth.Principal, r FileRequest) (FileChanged, error) {
-	kind, name, in := s.kind, r.Name, r.File
+	kind := s.kind
+	name := r.Name
+	in := r.File
 	if err := s.mayPutFile(ctx, p, kind, name, in); err != nil {
 		return FileChanged{}, err
 	}
@@ -166,14 +188,20 @@ func (s filesOf) put(ctx context.Context, p auth.Principal, r FileRequest) (File
 }
 
 // putShared stores a file that belongs to no app, and reports the effect on the apps that use it.
-func (s filesOf) putShared(ctx context.Context, p auth.Principal, name string, content []byte) (out FileChanged, err error) {
+func (s filesOf) putShared(
+	ctx context.Context,
+	p auth.Principal,
+	name string,
+	content []byte,
+) (out FileChanged, err error) {
 	old, _ := s.FileStore.File(s.kind, name) // zero for a new file
 	before := map[string]workload.AppRecord{}
 	for _, app := range old.UsedBy {
 		before[app], _, _ = s.AppRecords.App(app) // zero for Piccolo's own uses
 	}
 	out.File, out.Changed, err = s.FileStore.PutFile(ctx, s.kind, name, content, p.String())
-	out.Content, out.Replaced = nil, out.Changed && old.Version != ""
+	out.Content = nil
+	out.Replaced = out.Changed && old.Version != ""
 	for _, app := range old.UsedBy {
 		if now, _, _ := s.AppRecords.App(app); now.Generation != before[app].Generation && !now.Stopped {
 			out.Updated = append(out.Updated, app)
@@ -213,15 +241,23 @@ func (s *Service) tryAppFile(kind workload.FileKind, name string, in FileContent
 	return out
 }
 
-func (s *Service) mayPutFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string, in FileContent) error {
+func (s *Service) mayPutFile(
+	ctx context.Context,
+	p auth.Principal,
+	kind workload.FileKind,
+	name string,
+	in FileContent,
+) error {
 	if err := workload.ValidateFileName(name); err != nil {
 		return Invalidf("save %s: %w", kind, err)
 	}
 	if in.Content == nil {
-		return Invalidf("save %s %s: the request has no content", kind, name).WithHint(`send {"content":"BASE64"}; use "" for empty content`)
+		return Invalidf("save %s %s: the request has no content", kind, name).
+			WithHint(`send {"content":"BASE64"}; use "" for empty content`)
 	}
 	if len(in.Content) > workload.MaxFileBytes {
-		return Invalidf("save %s %s: content is too large (%d bytes): the limit is %d", kind, name, len(in.Content), workload.MaxFileBytes)
+		return Invalidf("save %s %s: content is too large (%d bytes): the limit is %d",
+			kind, name, len(in.Content), workload.MaxFileBytes)
 	}
 	if in.App != "" {
 		if err := topology.ValidateName(in.App); err != nil {
@@ -239,7 +275,13 @@ func (s filesOf) remove(ctx context.Context, p auth.Principal, name string) erro
 }
 
 // FetchFile returns a file to a node whose plan has an instance that uses it.
-func (s *Service) FetchFile(ctx context.Context, c Caller, node string, kind workload.FileKind, name string) (workload.File, error) {
+func (s *Service) FetchFile(
+	ctx context.Context,
+	c Caller,
+	node string,
+	kind workload.FileKind,
+	name string,
+) (workload.File, error) {
 	if err := s.authorizeSelf(c.Principal, auth.SelfRead, node); err != nil {
 		return workload.File{}, err
 	}
@@ -251,7 +293,8 @@ func (s *Service) FetchFile(ctx context.Context, c Caller, node string, kind wor
 func noFile(kind workload.FileKind, name string, err error) error {
 	switch {
 	case errors.Is(err, storeerr.ErrNotFound):
-		return NotFoundf("%s %q not found", kind, topology.Shorten(name)).WithHint("run `piccolo %s ls` to list them", kind)
+		return NotFoundf("%s %q not found", kind, topology.Shorten(name)).
+			WithHint("run `piccolo %s ls` to list them", kind)
 	case errors.Is(err, topology.ErrTransition):
 		return Conflictf("%w", err).WithHint("first redeploy those apps without it, or remove them")
 	}
@@ -259,7 +302,8 @@ func noFile(kind workload.FileKind, name string, err error) error {
 }
 
 func (s *Service) serveFiles() {
-	secrets, configs := filesOf{s, workload.KindSecret}, filesOf{s, workload.KindConfig}
+	secrets := filesOf{s, workload.KindSecret}
+	configs := filesOf{s, workload.KindConfig}
 	op.Handle(s.Router, ListSecrets, secrets.list)
 	op.Handle(s.Router, PutSecret, secrets.put)
 	op.HandleAction(s.Router, RemoveSecret, secrets.remove)

@@ -120,7 +120,9 @@ func (s *Service) listImages(_ context.Context, p auth.Principal, q ImagesQuery)
 	}
 	out := []ImageStatus{}
 	for _, i := range s.ImageIndex.Images() {
-		if q.Ref == "" && seesImage(p, i) || q.Ref != "" && i.Newest && i.Ref == r.Tagged() {
+		listed := q.Ref == "" && seesImage(p, i)
+		requested := q.Ref != "" && i.Newest && i.Ref == r.Tagged()
+		if listed || requested {
 			i.UsedBy = seeApps(p, i.UsedBy)
 			out = append(out, s.imageStatus(i))
 		}
@@ -202,7 +204,8 @@ func (s *Service) putImage(ctx context.Context, p auth.Principal, r ImageRequest
 		return ImageStatus{}, Invalidf("push image: %w", err)
 	}
 	if !workload.ValidDigest(r.Digest) {
-		return ImageStatus{}, Invalidf("push image %s: invalid digest %q: must be sha256:…", ref.Tagged(), topology.Shorten(r.Digest))
+		return ImageStatus{}, Invalidf("push image %s: invalid digest %q: must be sha256:…",
+			ref.Tagged(), topology.Shorten(r.Digest))
 	}
 	if err := s.mayPush(ctx, p, ref); err != nil {
 		return ImageStatus{}, err
@@ -213,16 +216,20 @@ func (s *Service) putImage(ctx context.Context, p auth.Principal, r ImageRequest
 	}
 	for _, b := range i.Blobs {
 		if u := s.Blobs.Upload(b.Digest); !u.Complete || u.Offset != b.Size {
-			return ImageStatus{}, Conflictf("push image %s: blob %s is missing on this master", ref.Tagged(), b.Digest).WithHint("push the image again to resume the upload")
+			return ImageStatus{}, Conflictf("push image %s: blob %s is missing on this master", ref.Tagged(), b.Digest).
+				WithHint("push the image again to resume the upload")
 		}
 	}
-	i.By, i.ByOperator = p.String(), p.Confined()
+	i.By = p.String()
+	i.ByOperator = p.Confined()
 	i, changed, err := s.ImageIndex.PutImage(ctx, i)
 	if err != nil {
 		return ImageStatus{}, err
 	}
 	out := s.imageStatus(i)
-	out.Changed, out.HeldBy, out.Newest = changed, s.Blobs.Holders(ctx, i, false), true
+	out.Changed = changed
+	out.HeldBy = s.Blobs.Holders(ctx, i, false)
+	out.Newest = true
 	return out, nil
 }
 
@@ -318,7 +325,8 @@ var GetBlobSources = op.Op[BlobSourcesQuery, BlobSources]{
 }
 
 func (s *Service) getBlobSources(_ context.Context, p auth.Principal, q BlobSourcesQuery) (BlobSources, error) {
-	digest, r := q.Digest, q.Request
+	digest := q.Digest
+	r := q.Request
 	out := BlobSources{Nodes: []BlobNode{}}
 	if err := checkDigest(digest); err != nil {
 		return out, err
@@ -334,7 +342,8 @@ func (s *Service) getBlobSources(_ context.Context, p auth.Principal, q BlobSour
 		return out, NotFoundf("blob %s not found", digest)
 	}
 	nodes := s.Knowledge.Nodes()
-	if i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == p.ID }); i >= 0 && (r.Registry || u.Offset >= sharedBlob) {
+	isCaller := func(n topology.Node) bool { return n.ID == p.ID }
+	if i := slices.IndexFunc(nodes, isCaller); i >= 0 && (r.Registry || u.Offset >= sharedBlob) {
 		out.Nodes = append(out.Nodes, s.Blobs.Near(digest, nodes[i], q.From, r)...)
 	}
 	return out, nil
@@ -355,9 +364,11 @@ func checkDigest(digest string) error {
 func noImage(id string, err error) error {
 	switch {
 	case errors.Is(err, storeerr.ErrNotFound):
-		return NotFoundf("image %q not found", topology.Shorten(id)).WithHint("run `piccolo image ls` to list the images")
+		return NotFoundf("image %q not found", topology.Shorten(id)).
+			WithHint("run `piccolo image ls` to list the images")
 	case errors.Is(err, topology.ErrTransition):
-		return Conflictf("%w", err).WithHint("remove those apps, or redeploy them with another image until no retained revision uses this one")
+		return Conflictf("%w", err).
+			WithHint("remove those apps, or redeploy them with another image until no retained revision uses this one")
 	}
 	return classified(err)
 }

@@ -79,7 +79,13 @@ type Enrolment interface {
 type Sessions interface {
 	// Attach keeps a session open until ctx is done, the node disconnects or the master closes the session. send and
 	// receive transfer one message each; receive fails once the node has disconnected.
-	Attach(ctx context.Context, connection string, h workload.Hello, send func(workload.Notice) error, receive func() (workload.Answer, error)) error
+	Attach(
+		ctx context.Context,
+		connection string,
+		h workload.Hello,
+		send func(workload.Notice) error,
+		receive func() (workload.Answer, error),
+	) error
 	Heartbeat(ctx context.Context, connection string, h workload.Heartbeat) (workload.HeartbeatReply, error)
 	Report(ctx context.Context, connection string, r workload.Report) error
 	// History receives the node's events. It is idempotent.
@@ -99,7 +105,11 @@ type Plans interface {
 	AcceptPlan(ctx context.Context, id string, own int64) (topology.Node, error)
 	// SealedPlans returns to an attached node the latest plans of the other nodes, each encrypted for its node, except
 	// those in have. more reports whether the result was truncated.
-	SealedPlans(ctx context.Context, connection, node string, have map[string]int64) (sealed [][]byte, more bool, err error)
+	SealedPlans(
+		ctx context.Context,
+		connection, node string,
+		have map[string]int64,
+	) (sealed [][]byte, more bool, err error)
 }
 
 // Recovery starts a new epoch on a master that has lost the other masters.
@@ -254,8 +264,8 @@ type Status struct {
 	Forecast string `json:"forecast,omitempty"`
 	// Unprotected lists the volumes, as APP/VOLUME, that have neither a copy on another node nor a backup.
 	Unprotected []string `json:"unprotected,omitempty"`
-	// Unsaved describes the other files of apps that are in no backup: volumes that have only copies, read-only host paths
-	// and anonymous volumes.
+	// Unsaved describes the other files of apps that are in no backup: volumes that have only copies, read-only host
+	// paths and anonymous volumes.
 	Unsaved []string `json:"unsaved,omitempty"`
 	// OldCopies lists the anonymous volumes, as APP/VOLUME, that services have left behind.
 	OldCopies []string `json:"old_copies,omitempty"`

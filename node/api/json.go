@@ -38,7 +38,8 @@ func fill(v reflect.Value) {
 		for i := range v.NumField() {
 			// omitzero on a slice keeps nil apart from empty, as for an egress list, where empty denies everything.
 			f := v.Type().Field(i)
-			absent := f.Type.Kind() == reflect.Slice && v.Field(i).IsNil() && strings.HasSuffix(f.Tag.Get("json"), ",omitzero")
+			nilSlice := f.Type.Kind() == reflect.Slice && v.Field(i).IsNil()
+			absent := nilSlice && strings.HasSuffix(f.Tag.Get("json"), ",omitzero")
 			if f.IsExported() && !absent {
 				fill(v.Field(i))
 			}

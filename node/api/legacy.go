@@ -25,7 +25,8 @@ func seeUnmarked(p auth.Principal, reason string) string {
 	}
 	reason, _, _ = strings.Cut(reason, LastOutput)
 	// Podman and runc name the program after these causes.
-	for _, cause := range []string{CommandFailed, "the container has no such command", "unable to start container process"} {
+	causes := []string{CommandFailed, "the container has no such command", "unable to start container process"}
+	for _, cause := range causes {
 		if before, _, found := strings.Cut(reason, cause); found {
 			reason = before + cause
 		}
@@ -33,9 +34,11 @@ func seeUnmarked(p auth.Principal, reason string) string {
 	return workload.WithoutCheckOutput(reason)
 }
 
-// legacySubject returns the app of a master's event that has no data, and whether the event quotes a container's output.
+// legacySubject returns the app of a master's event that has no data, and whether the event quotes a container's
+// output.
 func legacySubject(e Event) (app string, output bool) {
-	if e.Data[workload.EventApp] != "" || e.Kind != "App" && !strings.HasPrefix(e.Kind, "Volume") && !strings.HasPrefix(e.Kind, "Backup") {
+	aboutApp := e.Kind == "App" || strings.HasPrefix(e.Kind, "Volume") || strings.HasPrefix(e.Kind, "Backup")
+	if e.Data[workload.EventApp] != "" || !aboutApp {
 		return "", false
 	}
 	words := strings.Fields(e.Message) // app NAME: …, or app NAME said: LINE

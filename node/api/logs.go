@@ -31,7 +31,12 @@ type AppLogRequest struct {
 
 // AppLogs is like Logs for all containers of an app, merged in time order. With Follow, it also picks up new containers
 // until ctx is done. An unreadable node is reported in a workload.FromPiccolo line and does not block the others.
-func (s *Service) AppLogs(ctx context.Context, p auth.Principal, r AppLogRequest, deliver func(workload.LogLine) error) error {
+func (s *Service) AppLogs(
+	ctx context.Context,
+	p auth.Principal,
+	r AppLogRequest,
+	deliver func(workload.LogLine) error,
+) error {
 	if err := auth.Authorize(p, auth.LogsRead, auth.OfApp(r.App)); err != nil {
 		return Classify(err)
 	}
@@ -47,12 +52,23 @@ func (s *Service) AppLogs(ctx context.Context, p auth.Principal, r AppLogRequest
 	what := strings.TrimSuffix(r.App+"/"+r.Service, "/")
 	switch {
 	case len(list) == 0:
-		return NotFoundf("read logs of %s: no containers found", topology.Shorten(what)).WithHint("run `piccolo ps -a` to list the containers; for a container outside any app, use `piccolo logs --node NODE CONTAINER`")
+		return NotFoundf("read logs of %s: no containers found", topology.Shorten(what)).
+			WithHint("run `piccolo ps -a` to list the containers; " +
+				"for a container outside any app, use `piccolo logs --node NODE CONTAINER`")
 	case len(list) > workload.MaxLogSources:
-		return Invalidf("read logs of %s: too many containers (%d): the limit is %d", what, len(list), workload.MaxLogSources).WithHint("specify a service: %s/SERVICE", r.App)
+		return Invalidf("read logs of %s: too many containers (%d): the limit is %d",
+			what, len(list), workload.MaxLogSources).
+			WithHint("specify a service: %s/SERVICE", r.App)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	m := &merge{s: s, r: r, deliver: deliver, items: make(chan item), live: map[*source]bool{}, progress: map[string]*progress{}}
+	m := &merge{
+		s:        s,
+		r:        r,
+		deliver:  deliver,
+		items:    make(chan item),
+		live:     map[*source]bool{},
+		progress: map[string]*progress{},
+	}
 	defer m.readers.Wait()
 	defer cancel()
 	for _, c := range list {
@@ -80,7 +96,14 @@ func instanceOf(c workload.Container) (app, service string, slot int) {
 
 // notice returns a log line from piccolo itself about a container.
 func notice(c workload.Container, at time.Time, format string, args ...any) workload.LogLine {
-	l := workload.LogLine{Node: c.Node, NodeName: c.NodeName, Container: c.Name, Time: at, Stream: workload.FromPiccolo, Text: fmt.Sprintf(format, args...)}
+	l := workload.LogLine{
+		Node:      c.Node,
+		NodeName:  c.NodeName,
+		Container: c.Name,
+		Time:      at,
+		Stream:    workload.FromPiccolo,
+		Text:      fmt.Sprintf(format, args...),
+	}
 	l.App, l.Service, l.Slot = instanceOf(c)
 	return l
 }
@@ -153,7 +176,9 @@ func (m *merge) start(parent context.Context, c workload.Container, r workload.L
 	ctx, cancel := context.WithCancel(parent)
 	src := &source{c: c, read: p, stop: cancel, capacity: semaphore.NewWeighted(maxWaiting), since: time.Now()}
 	m.live[src] = true
-	p.c, p.began, p.request = c, src.since, r
+	p.c = c
+	p.began = src.since
+	p.request = r
 	n := topology.Node{ID: c.Node, Name: c.NodeName}
 	m.readers.Go(func() {
 		defer cancel()
@@ -166,7 +191,9 @@ func (m *merge) start(parent context.Context, c workload.Container, r workload.L
 		resumed := read.broken && !read.last.IsZero()
 		err := m.s.readLog(ctx, n, c, r, func(l workload.LogLine) error {
 			if resumed && l.Time.After(read.last) { // the log no longer has the last line that was read
-				if err := put(notice(c, read.last, "gap: lines may be missing: the node no longer has those before %s", l.Time.UTC().Format(time.RFC3339))); err != nil {
+				gap := notice(c, read.last, "gap: lines may be missing: the node no longer has those before %s",
+					l.Time.UTC().Format(time.RFC3339))
+				if err := put(gap); err != nil {
 					return err
 				}
 			}
@@ -328,7 +355,8 @@ func (m *merge) giveUp(missing []*source, now time.Time) (time.Duration, error) 
 		if left <= 0 {
 			delete(m.live, src)
 			src.stop()
-			return 0, m.reportOnce(src, "no response from node "+src.c.NodeName+" for "+nodeTimeout.String()+": some lines are missing")
+			message := "no response from node " + src.c.NodeName + " for " + nodeTimeout.String()
+			return 0, m.reportOnce(src, message+": some lines are missing")
 		}
 		rest = min(rest, left)
 	}
@@ -348,7 +376,8 @@ func (m *merge) next(src *source, missing []*source) error {
 	}
 	switch {
 	case it.line.Time.After(p.last):
-		p.last, p.same = it.line.Time, 1
+		p.last = it.line.Time
+		p.same = 1
 	case it.line.Time.Equal(p.last):
 		p.same++
 	}
@@ -376,7 +405,10 @@ func (m *merge) rescan(ctx context.Context, now time.Time) {
 	for _, c := range m.s.instances(m.r.App, m.r.Service) {
 		p, known := m.progress[key(c)]
 		p = cmp.Or(p, &progress{})
-		if read[key(c)] || c.State != "running" && !p.broken || c.AsOf != nil || len(m.live) >= workload.MaxLogSources {
+		if read[key(c)] || (c.State != "running" && !p.broken) {
+			continue
+		}
+		if c.AsOf != nil || len(m.live) >= workload.MaxLogSources {
 			continue
 		}
 		if pause := restartPause - now.Sub(p.began); known && pause > 0 {
@@ -384,7 +416,8 @@ func (m *merge) rescan(ctx context.Context, now time.Time) {
 			continue
 		}
 		r := m.r.LogRequest
-		if r.Tail = workload.AllLines; known {
+		r.Tail = workload.AllLines
+		if known {
 			r = p.rest()
 		}
 		m.start(ctx, c, r)
@@ -393,9 +426,11 @@ func (m *merge) rescan(ctx context.Context, now time.Time) {
 
 // rest returns the request that resumes a followed log. If no line has arrived yet, it repeats the previous request.
 func (p *progress) rest() workload.LogRequest {
-	r, from := p.request, p.last
+	r := p.request
+	from := p.last
 	if !from.IsZero() {
-		from = from.Add(-time.Microsecond) // Podman excludes the time itself, and the last line shows that none is missing
+		// Podman excludes the time itself, and the last line shows that none is missing
+		from = from.Add(-time.Microsecond)
 	}
 	if from.IsZero() && r.Tail == 0 {
 		from = p.began // only new lines, including those written since the first attempt
@@ -427,7 +462,9 @@ func (m *merge) reportRemoved() error {
 		if since.IsZero() {
 			since = p.c.CreatedAt
 		}
-		if err := m.deliver(notice(p.c, m.s.Now(), "container was removed before its log could be read: lines after %s are missing", since.UTC().Format(time.RFC3339))); err != nil {
+		gap := notice(p.c, m.s.Now(), "container was removed before its log could be read: lines after %s are missing",
+			since.UTC().Format(time.RFC3339))
+		if err := m.deliver(gap); err != nil {
 			return err
 		}
 	}

@@ -62,7 +62,12 @@ func (s *Service) FetchSecrets(ctx context.Context, p auth.Principal) (out workl
 }
 
 // TakeSeat serves Masters.TakeSeat to another master. The call is audited.
-func (s *Service) TakeSeat(ctx context.Context, p auth.Principal, peerAddress string, lost bool) (peers []string, err error) {
+func (s *Service) TakeSeat(
+	ctx context.Context,
+	p auth.Principal,
+	peerAddress string,
+	lost bool,
+) (peers []string, err error) {
 	ctx, record := s.audit(ctx, p, auth.MastersTalk, "take a seat", peerAddress)
 	defer record(&err)
 	if err := s.authorizeMaster(p); err != nil {

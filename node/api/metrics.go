@@ -61,7 +61,10 @@ var GetScores = op.Op[op.None, workload.Health]{
 
 func (s *Service) getScores(_ context.Context, p auth.Principal, _ op.None) (workload.Health, error) {
 	apps := visible(p, s.AppStatus.Apps(), seeApp)
-	return workload.HealthOf(s.Knowledge.Topology().Name, s.Knowledge.Nodes(), apps, visible(p, s.Knowledge.Alerts(), seeAlert)), nil
+	cluster := s.Knowledge.Topology().Name
+	nodes := s.Knowledge.Nodes()
+	alerts := visible(p, s.Knowledge.Alerts(), seeAlert)
+	return workload.HealthOf(cluster, nodes, apps, alerts), nil
 }
 
 // ScrapeTarget is a group of targets in the format of Prometheus' HTTP discovery.
@@ -91,8 +94,12 @@ func (s *Service) listScrapeTargets(_ context.Context, p auth.Principal, q Scrap
 			continue
 		}
 		out = append(out, ScrapeTarget{Targets: []string{q.Host}, Labels: map[string]string{
-			"__scheme__": "https", "__metrics_path__": "/api/v1/nodes/" + url.PathEscape(i.Node) + "/instances/" + url.PathEscape(i.ID) + "/metrics",
-			"instance": i.SlotName(), "app": i.App, "service": i.Service, "node": i.NodeName,
+			"__scheme__":       "https",
+			"__metrics_path__": "/api/v1/nodes/" + url.PathEscape(i.Node) + "/instances/" + url.PathEscape(i.ID) + "/metrics",
+			"instance":         i.SlotName(),
+			"app":              i.App,
+			"service":          i.Service,
+			"node":             i.NodeName,
 		}})
 	}
 	return out, nil
@@ -137,12 +144,14 @@ func (s *Service) scrape(ctx context.Context, p auth.Principal, r ScrapeRequest)
 		}
 	}
 	if endpoint == nil {
-		return NotFoundf("node %s has no instance %q with metrics", n.Name, topology.Shorten(instance)).WithHint("see GET /api/v1/prometheus/targets for the targets")
+		return NotFoundf("node %s has no instance %q with metrics", n.Name, topology.Shorten(instance)).
+			WithHint("see GET /api/v1/prometheus/targets for the targets")
 	}
 	if err := topology.Understood([]topology.Node{n}, 1, "app metrics"); err != nil {
 		return Classify(err)
 	}
-	w, err := s.open(ctx, n, workload.StreamRequest{Scrape: &workload.ScrapeRequest{Instance: instance, Endpoint: *endpoint}})
+	scrape := &workload.ScrapeRequest{Instance: instance, Endpoint: *endpoint}
+	w, err := s.open(ctx, n, workload.StreamRequest{Scrape: scrape})
 	if err != nil {
 		return err
 	}

@@ -109,7 +109,12 @@ func (s *Service) getNetwork(_ context.Context, p auth.Principal, _ op.None) (Ne
 		return out, nil
 	}
 	out.Range = n.Range.String()
-	view := networkView{ClusterNetwork: n, serves: serves, nodes: s.nodesBySlot(n), instances: map[string]workload.InstanceStatus{}}
+	view := networkView{
+		ClusterNetwork: n,
+		serves:         serves,
+		nodes:          s.nodesBySlot(n),
+		instances:      map[string]workload.InstanceStatus{},
+	}
 	for _, i := range s.Knowledge.Instances("") {
 		i.SetWhy(seeText(p, i.Why()))
 		view.instances[i.ID] = i
@@ -121,7 +126,11 @@ func (s *Service) getNetwork(_ context.Context, p auth.Principal, _ op.None) (Ne
 		return cmp.Or(cmp.Compare(a.App, b.App), cmp.Compare(a.Service, b.Service))
 	})
 	for _, at := range n.Networks {
-		out.Networks = append(out.Networks, AppNetwork{Name: at.FullName(), Apps: view.apps(at.Number), Internal: at.Internal})
+		out.Networks = append(out.Networks, AppNetwork{
+			Name:     at.FullName(),
+			Apps:     view.apps(at.Number),
+			Internal: at.Internal,
+		})
 	}
 	lean.SortFunc(out.Networks, func(a, b AppNetwork) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
@@ -153,7 +162,8 @@ func (s *Service) listNetworkLinks(ctx context.Context, _ auth.Principal, _ op.N
 	}
 	links, err := s.Networking.Links(ctx)
 	if err != nil {
-		return nil, Unavailablef("check network links: %w", err).WithHint("run `systemctl restart piccolo` to recreate the tunnel")
+		return nil, Unavailablef("check network links: %w", err).
+			WithHint("run `systemctl restart piccolo` to recreate the tunnel")
 	}
 	return append([]NetworkLink{}, links...), nil
 }
@@ -179,8 +189,12 @@ func (w networkView) apps(network int) []string {
 
 func (w networkView) service(v workload.NetworkService) NetworkService {
 	out := NetworkService{
-		App: v.App, Service: v.Name, Address: w.Range.Service(v.Number).String(),
-		Networks: []ServiceNames{}, Ports: append([]workload.PublishedPort{}, v.Ports...), Endpoints: []ServiceEndpoint{},
+		App:       v.App,
+		Service:   v.Name,
+		Address:   w.Range.Service(v.Number).String(),
+		Networks:  []ServiceNames{},
+		Ports:     append([]workload.PublishedPort{}, v.Ports...),
+		Endpoints: []ServiceEndpoint{},
 	}
 	if v.Web != nil {
 		out.Host = v.Web.Host + v.Web.Path
@@ -195,7 +209,11 @@ func (w networkView) service(v workload.NetworkService) NetworkService {
 	for _, e := range v.Endpoints {
 		reason := w.silent(e)
 		out.Endpoints = append(out.Endpoints, ServiceEndpoint{
-			Instance: e.Instance, NodeName: w.nodes[e.Slot].Name, Address: w.Address(e, v.Networks[0].Number).String(), Answers: reason == "", Reason: reason,
+			Instance: e.Instance,
+			NodeName: w.nodes[e.Slot].Name,
+			Address:  w.Address(e, v.Networks[0].Number).String(),
+			Answers:  reason == "",
+			Reason:   reason,
 		})
 	}
 	return out
@@ -256,7 +274,8 @@ func (s *Service) plannedAddresses() []workload.ClusterAddress {
 		a := workload.ClusterAddress{Address: shared.Address, Follows: shared.Follows}
 		for _, slot := range shared.Nodes {
 			node := nodes[slot]
-			if a.Nodes = append(a.Nodes, node.Name); a.Holder == "" && s.Networking.Hears(node.ID) {
+			a.Nodes = append(a.Nodes, node.Name)
+			if a.Holder == "" && s.Networking.Hears(node.ID) {
 				a.Holder = node.Name
 			}
 		}
@@ -325,7 +344,8 @@ func (s *Service) removeAddress(ctx context.Context, _ auth.Principal, text stri
 func parseAddress(text string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(text)
 	if err != nil || !a.Is4() {
-		return a, Invalidf("%s is not an IPv4 address", topology.Shorten(text)).WithHint("use a free address on your LAN, such as 192.168.1.50")
+		return a, Invalidf("%s is not an IPv4 address", topology.Shorten(text)).
+			WithHint("use a free address on your LAN, such as 192.168.1.50")
 	}
 	return a, nil
 }

@@ -171,7 +171,8 @@ func (patch NodePatch) signal(n topology.Node) (topology.Signal, error) {
 	}
 	signal, ok := signals[*patch.Status]
 	if !ok {
-		return "", Invalidf("cannot set status %q: use Maintenance, Ready (to resume) or Initializing (to approve)", *patch.Status)
+		return "", Invalidf("cannot set status %q: use Maintenance, Ready (to resume) or Initializing (to approve)",
+			*patch.Status)
 	}
 	if _, err := topology.Apply(n, signal, n.Reasons, n.StatusSince); err != nil {
 		return "", refused(n, signal)
@@ -192,7 +193,8 @@ func refused(n topology.Node, signal topology.Signal) *Error {
 	case topology.SignalResume:
 		e = Conflictf("cannot resume node %s: it is %s, not in Maintenance", n.Name, is)
 		if n.Status == topology.StatusNotReady {
-			e = e.WithHint("the node becomes Ready automatically once %s clears; run `piccolo status` for advice", n.Reasons)
+			e = e.WithHint("the node becomes Ready automatically once %s clears; run `piccolo status` for advice",
+				n.Reasons)
 		}
 	default:
 		e = Conflictf("cannot put node %s into maintenance: it is %s, but must be Ready or NotReady", n.Name, is)
@@ -271,7 +273,12 @@ func (s *Service) acceptPlan(ctx context.Context, n topology.Node, patch NodePat
 }
 
 // FetchPlans returns the other nodes' plans for the calling node to relay.
-func (s *Service) FetchPlans(ctx context.Context, c Caller, node string, have map[string]int64) (sealed [][]byte, more bool, err error) {
+func (s *Service) FetchPlans(
+	ctx context.Context,
+	c Caller,
+	node string,
+	have map[string]int64,
+) (sealed [][]byte, more bool, err error) {
 	if err := s.authorizeSelf(c.Principal, auth.SelfRead, node); err != nil {
 		return nil, false, err
 	}

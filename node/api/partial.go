@@ -33,8 +33,10 @@ func (s *Service) requested(ctx context.Context, p auth.Principal, r *DeployRequ
 	r.IfRevision = cmp.Or(r.IfRevision, record.Revision)
 	app, err := s.deployable(ctx, p, mergeServices(s.AppStatus.AsWritten(running), r.App.Clone(), r.Services))
 	for _, old := range running.Services {
-		if kept := app.Service(old.Name); !slices.Contains(r.Services, old.Name) { // its tag may have moved since
-			kept.Spec.Image, kept.Placement.Constraints = old.Spec.Image, old.Placement.Constraints
+		kept := app.Service(old.Name)
+		if !slices.Contains(r.Services, old.Name) { // its tag may have moved since
+			kept.Spec.Image = old.Spec.Image
+			kept.Placement.Constraints = old.Placement.Constraints
 		}
 	}
 	return app, err
@@ -43,8 +45,11 @@ func (s *Service) requested(ctx context.Context, p auth.Principal, r *DeployRequ
 // mergeServices returns next with only the named services, and with the other services of old.
 func mergeServices(old, next workload.App, names []string) workload.App {
 	out := next
-	out.Services, out.StaysLocal = nil, next.StaysLocal || old.StaysLocal
-	out.Volumes, out.Networks, out.Protections = map[string]workload.Volume{}, map[string]workload.Network{}, map[string]workload.Protection{}
+	out.Services = nil
+	out.StaysLocal = next.StaysLocal || old.StaysLocal
+	out.Volumes = map[string]workload.Volume{}
+	out.Networks = map[string]workload.Network{}
+	out.Protections = map[string]workload.Protection{}
 	take := func(from workload.App, named bool) {
 		for _, s := range from.Services {
 			if slices.Contains(names, s.Name) != named {

@@ -47,7 +47,13 @@ func (s *Service) getAppConfig(_ context.Context, _ auth.Principal, q AppConfigQ
 		return AppConfig{}, err
 	}
 	text, err := compose.Export(s.AppStatus.AsWritten(app))
-	return AppConfig{App: q.App, Revision: app.Revision, Source: record.Source.Redacted(), Current: record.Revision, Compose: text}, err
+	return AppConfig{
+		App:      q.App,
+		Revision: app.Revision,
+		Source:   record.Source.Redacted(),
+		Current:  record.Revision,
+		Compose:  text,
+	}, err
 }
 
 // markedRevisions returns an app's revisions, newest first, with Failed set.

@@ -76,7 +76,11 @@ var GetVersion = op.Op[op.None, Version]{
 
 func (s *Service) getVersion(_ context.Context, _ auth.Principal, _ op.None) (Version, error) {
 	return Version{
-		Version: s.Self.Status().Version, API: []string{"v1"}, Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH,
+		Version: s.Self.Status().Version,
+		API:     []string{"v1"},
+		Go:      runtime.Version(),
+		OS:      runtime.GOOS,
+		Arch:    runtime.GOARCH,
 	}, nil
 }
 
@@ -141,7 +145,13 @@ func (s *Service) actsLocally(p auth.Principal) bool {
 }
 
 // actLocally applies an action to an app's instances on this node.
-func (s *Service) actLocally(ctx context.Context, p auth.Principal, app string, services []string, do workload.LocalAction) (d Deployment, err error) {
+func (s *Service) actLocally(
+	ctx context.Context,
+	p auth.Principal,
+	app string,
+	services []string,
+	do workload.LocalAction,
+) (d Deployment, err error) {
 	self := s.Self.Status()
 	what := strings.TrimSuffix(app+"/"+strings.Join(services, ","), "/")
 	e := s.entry(ctx, p, auth.AppsWrite, string(do), string(do)+" "+what+" on "+self.Name)
@@ -152,20 +162,43 @@ func (s *Service) actLocally(ctx context.Context, p auth.Principal, app string, 
 	}
 	done, err := s.LocalWork.Act(app, services, do)
 	if err != nil {
-		return d, Classify(err).WithHint("run `piccolo app ls` here to list this node's instances; use a master to change instances on all nodes")
+		return d, Classify(err).
+			WithHint("run `piccolo app ls` here to list this node's instances; " +
+				"use a master to change instances on all nodes")
 	}
-	return Deployment{App: app, Changed: len(done.Instances) > 0, Node: self.Name, Instances: done.Instances, Unkept: done.Unkept}, nil
+	return Deployment{
+		App:       app,
+		Changed:   len(done.Instances) > 0,
+		Node:      self.Name,
+		Instances: done.Instances,
+		Unkept:    done.Unkept,
+	}, nil
 }
 
 // refusals describes the master-only actions for error messages.
 func refusals() map[auth.Action]string {
 	return map[auth.Action]string{
-		auth.NodesWrite: "change the cluster's nodes", auth.AppsWrite: "change apps, secrets or configs", auth.AppsRead: "show the cluster's apps, secrets and configs",
-		auth.TokensRead: "list tokens", auth.TokensWrite: "create or revoke tokens", auth.AdminsRead: "list administrators", auth.AdminsWrite: "create or revoke admin tokens",
-		auth.UsersRead: "list users and keys", auth.UsersWrite: "change users and keys", auth.AuditRead: "show the audit log", auth.ConfigsRead: "show the cluster's configs",
-		auth.AlertsWrite: "acknowledge or silence alerts", auth.AlertingRead: "show alert channels and rules", auth.AlertingWrite: "change or test alert channels and rules",
-		auth.TopologyWrite: "change the cluster's topology or addresses", auth.ImagesPush: "change the cluster's images", auth.ImagesWrite: "change the cluster's images", auth.BackupsWrite: "create a backup",
-		auth.UpgradesRead: "show upgrades", auth.UpgradesWrite: "upgrade the cluster", auth.UpgradesTrust: "change the trusted release keys",
+		auth.NodesWrite:    "change the cluster's nodes",
+		auth.AppsWrite:     "change apps, secrets or configs",
+		auth.AppsRead:      "show the cluster's apps, secrets and configs",
+		auth.TokensRead:    "list tokens",
+		auth.TokensWrite:   "create or revoke tokens",
+		auth.AdminsRead:    "list administrators",
+		auth.AdminsWrite:   "create or revoke admin tokens",
+		auth.UsersRead:     "list users and keys",
+		auth.UsersWrite:    "change users and keys",
+		auth.AuditRead:     "show the audit log",
+		auth.ConfigsRead:   "show the cluster's configs",
+		auth.AlertsWrite:   "acknowledge or silence alerts",
+		auth.AlertingRead:  "show alert channels and rules",
+		auth.AlertingWrite: "change or test alert channels and rules",
+		auth.TopologyWrite: "change the cluster's topology or addresses",
+		auth.ImagesPush:    "change the cluster's images",
+		auth.ImagesWrite:   "change the cluster's images",
+		auth.BackupsWrite:  "create a backup",
+		auth.UpgradesRead:  "show upgrades",
+		auth.UpgradesWrite: "upgrade the cluster",
+		auth.UpgradesTrust: "change the trusted release keys",
 	}
 }
 
@@ -189,14 +222,17 @@ func (s *Service) refusal(action auth.Action) *Error {
 		return e.WithHint("run the command on a master, or specify one with --server")
 	}
 	if self.Mode == "Removed" {
-		return Unavailablef("this node cannot %s: it was removed from the cluster", what).WithHint("run `piccolo leave` here, then join it again")
+		return Unavailablef("this node cannot %s: it was removed from the cluster", what).
+			WithHint("run `piccolo leave` here, then join it again")
 	}
 	if self.Role == topology.RoleMaster {
 		return Unavailablef("cannot %s: this master is not using its store and cannot reach another master", what).
 			WithHint("run `piccolo status` to see the cause and how to recover")
 	}
 	return Unavailablef("this node is a sub and cannot reach a master; only masters can %s", what).
-		WithHint("run the command on a master, or retry here once one is reachable (see `piccolo status`); until then `piccolo app stop|start|restart` control this node's instances, and `piccolo ps`, `logs` and `exec` inspect them")
+		WithHint("run the command on a master, or retry here once one is reachable (see `piccolo status`); " +
+			"until then `piccolo app stop|start|restart` control this node's instances, " +
+			"and `piccolo ps`, `logs` and `exec` inspect them")
 }
 
 // notAMaster returns the generic error for a master-only operation.

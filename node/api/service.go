@@ -143,10 +143,13 @@ func (s *Service) authorizeOn(p auth.Principal, action auth.Action, resource aut
 		return s.refusal(action)
 	}
 	if p.Kind == auth.KindParent && !p.Confined() && errors.Is(err, auth.ErrDenied) {
-		return Classify(fmt.Errorf("%w: only the cluster's own administrators may %s", auth.ErrDenied, refusals()[action])).WithHint("log in to one of its masters with `piccolo login`")
+		return Classify(fmt.Errorf("%w: only the cluster's own administrators may %s",
+			auth.ErrDenied, refusals()[action])).
+			WithHint("log in to one of its masters with `piccolo login`")
 	}
 	if p.Kind == auth.KindAdmin && errors.Is(err, auth.ErrDenied) {
-		return Classify(fmt.Errorf("%w: only root on a master may %s", auth.ErrDenied, refusals()[action])).WithHint("run the command as root on a master")
+		return Classify(fmt.Errorf("%w: only root on a master may %s", auth.ErrDenied, refusals()[action])).
+			WithHint("run the command as root on a master")
 	}
 	return classified(err)
 }
@@ -203,7 +206,8 @@ func (s *Service) fresh(ctx context.Context) error {
 		self := s.Self.Status()
 		message := fmt.Sprintf("no quorum: %s cannot reach a majority of the masters", self.Name)
 		if OneMaster(self.ID, s.Knowledge.Nodes()) {
-			message = fmt.Sprintf("the store on %s did not respond in time: the node is starting, or its disk or CPU is overloaded", self.Name)
+			message = fmt.Sprintf("the store on %s did not respond in time: the node is starting, "+
+				"or its disk or CPU is overloaded", self.Name)
 		}
 		return &Error{Kind: KindUnavailable, Message: message, Err: err,
 			Hint: "run `piccolo status` to see the last known state"}
@@ -231,5 +235,6 @@ func (s *Service) find(ref string) (topology.Node, error) {
 			return nodes[i], nil
 		}
 	}
-	return topology.Node{}, NotFoundf("node %q not found", topology.Shorten(ref)).WithHint("run `piccolo node ls` to list the nodes")
+	return topology.Node{}, NotFoundf("node %q not found", topology.Shorten(ref)).
+		WithHint("run `piccolo node ls` to list the nodes")
 }

@@ -23,9 +23,13 @@ type setting struct {
 
 func laterSettings() []setting {
 	return []setting{
-		{"acme_directory", 1, func(next *topology.Config, now topology.Config) { next.ACMEDirectory = now.ACMEDirectory }},
+		{"acme_directory", 1, func(next *topology.Config, now topology.Config) {
+			next.ACMEDirectory = now.ACMEDirectory
+		}},
 		{"logs", 1, func(next *topology.Config, now topology.Config) { next.Logs = now.Logs }},
-		{"trusted_origins", 1, func(next *topology.Config, now topology.Config) { next.TrustedOrigins = now.TrustedOrigins }},
+		{"trusted_origins", 1, func(next *topology.Config, now topology.Config) {
+			next.TrustedOrigins = now.TrustedOrigins
+		}},
 		{"rebalance", 2, func(next *topology.Config, now topology.Config) { next.Rebalance = now.Rebalance }},
 		{"acme_dns", 3, func(next *topology.Config, now topology.Config) { next.ACMEDNS = now.ACMEDNS }},
 		{"log_storage", 3, func(next *topology.Config, now topology.Config) { next.LogStorage = now.LogStorage }},
@@ -79,21 +83,32 @@ type TopologyChange struct {
 // PutTopology replaces the cluster's name and configuration. Fields that follow from the nodes may be omitted or sent
 // back unchanged. If a revision is given, it must be the current one.
 var PutTopology = op.Op[TopologyChange, topology.ClusterTopology]{
-	ID: "putTopology", Route: "PUT /api/v1/topology", Summary: "replace the topology",
-	Needs: auth.TopologyWrite, Audit: func(r TopologyChange) (string, string) { return "apply topology", r.Topology.Name },
+	ID:      "putTopology",
+	Route:   "PUT /api/v1/topology",
+	Summary: "replace the topology",
+	Needs:   auth.TopologyWrite,
+	Audit:   func(r TopologyChange) (string, string) { return "apply topology", r.Topology.Name },
 }
 
-func (s *Service) putTopology(ctx context.Context, _ auth.Principal, r TopologyChange) (topology.ClusterTopology, error) {
-	t, now := r.Topology, s.Knowledge.Topology()
+func (s *Service) putTopology(
+	ctx context.Context,
+	_ auth.Principal,
+	r TopologyChange,
+) (topology.ClusterTopology, error) {
+	t := r.Topology
+	now := s.Knowledge.Topology()
 	switch {
 	case t.ID != "" && t.ID != now.ID:
-		return t, Invalidf("change topology: id %q does not match the cluster ID %s, which cannot be changed", t.ID, now.ID)
+		return t, Invalidf("change topology: id %q does not match the cluster ID %s, which cannot be changed",
+			t.ID, now.ID)
 	case t.MasterNodes != nil && !slices.Equal(t.MasterNodes, now.MasterNodes),
 		t.SubNodes != nil && !slices.Equal(t.SubNodes, now.SubNodes):
 		return t, Invalidf("change topology: master_nodes and sub_nodes are read-only").
 			WithHint("omit them; add nodes with `piccolo join` and remove them with `piccolo node rm`")
-	case t.ParentCluster != "" && t.ParentCluster != now.ParentCluster, t.ChildClusters != nil && !slices.Equal(t.ChildClusters, now.ChildClusters):
-		return t, Invalidf("change topology: parent_cluster and child_clusters cannot be set here: both clusters must agree").
+	case t.ParentCluster != "" && t.ParentCluster != now.ParentCluster,
+		t.ChildClusters != nil && !slices.Equal(t.ChildClusters, now.ChildClusters):
+		return t, Invalidf("change topology: parent_cluster and child_clusters cannot be set here: " +
+			"both clusters must agree").
 			WithHint("omit them; run `piccolo cluster token` on the parent, then `piccolo cluster join`")
 	}
 	if err := t.Validate(); err != nil {
@@ -102,7 +117,8 @@ func (s *Service) putTopology(ctx context.Context, _ auth.Principal, r TopologyC
 	if _, err := rule.ForReboots(t.Config.Reboot); err != nil {
 		return t, Invalidf("change topology: %w", err)
 	}
-	t.ID, t.Config = now.ID, keepSettings(t.Config, now.Config, r.Keep)
+	t.ID = now.ID
+	t.Config = keepSettings(t.Config, now.Config, r.Keep)
 	return s.Administration.PutTopology(ctx, t)
 }
 

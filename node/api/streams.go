@@ -31,7 +31,12 @@ func (s *Service) AcceptStream(ctx context.Context, c Caller, node string, id ui
 }
 
 // RelayStream opens a stream to an attached node on behalf of another master, which has already authorized the request.
-func (s *Service) RelayStream(ctx context.Context, p auth.Principal, node string, r workload.StreamRequest) (workload.Wire, error) {
+func (s *Service) RelayStream(
+	ctx context.Context,
+	p auth.Principal,
+	node string,
+	r workload.StreamRequest,
+) (workload.Wire, error) {
 	if err := auth.Authorize(p, auth.MastersTalk, auth.Cluster()); err != nil {
 		return nil, Classify(err)
 	}
@@ -102,7 +107,8 @@ func (s *Service) runInContainer(ctx context.Context, p auth.Principal, command 
 	}
 	c, ok := s.container(n.ID, r.Container)
 	if ok {
-		r.Container, e.App = c.ID, c.Labels[workload.LabelApp]
+		r.Container = c.ID
+		e.App = c.Labels[workload.LabelApp]
 		name := n.Name + "/" + c.Name
 		if service := c.Labels[workload.LabelService]; service != "" {
 			name = path.Join(e.App, service, strings.Replace(c.Labels[workload.LabelSlot], n.ID, n.Name, 1))
@@ -113,10 +119,13 @@ func (s *Service) runInContainer(ctx context.Context, p auth.Principal, command 
 		return nil, err
 	}
 	if r.OneOff { // an older node, or an older master that relays the request, would use the existing container
-		involved := slices.DeleteFunc(slices.Clone(s.Knowledge.Nodes()), func(o topology.Node) bool { return o.ID != n.ID && o.Role != topology.RoleMaster })
-		format, what := 3, "a command in a new container"
+		uninvolved := func(o topology.Node) bool { return o.ID != n.ID && o.Role != topology.RoleMaster }
+		involved := slices.DeleteFunc(slices.Clone(s.Knowledge.Nodes()), uninvolved)
+		format := 3
+		what := "a command in a new container"
 		if len(r.Command) == 0 {
-			format, what = 4, "running a service's own command"
+			format = 4
+			what = "running a service's own command"
 		}
 		if err := topology.Understood(involved, format, what); err != nil {
 			return nil, Classify(err)
@@ -140,8 +149,13 @@ func (v View) EnterMounts(ctx context.Context, p auth.Principal, app, service, s
 	return v.enter(ctx, p, app, service, slot, operation, resource, true, use)
 }
 
-func (v View) enter(ctx context.Context, p auth.Principal, app, service, slot, operation, resource string, orStopped bool,
-	use func(node, container string) error) (err error) {
+func (v View) enter(
+	ctx context.Context,
+	p auth.Principal,
+	app, service, slot, operation, resource string,
+	orStopped bool,
+	use func(node, container string) error,
+) (err error) {
 	e := v.s.entry(ctx, p, auth.ContainersExec, operation, resource)
 	e.App = topology.Shorten(app)
 	defer func() {
@@ -152,9 +166,12 @@ func (v View) enter(ctx context.Context, p auth.Principal, app, service, slot, o
 	all := v.Instances(app)
 	for n, i := range slices.Concat(all, all) { // the second round takes those that are not running
 		stopped := orStopped && n >= len(all) && i.State != workload.StateLost
-		selected := i.App == app && i.Service == service && (slot == "" || slot == i.Slot || slot == i.NodeName)
+		inSlot := slot == "" || slot == i.Slot || slot == i.NodeName
+		selected := i.App == app && i.Service == service && inSlot
 		c, found := v.s.container(i.Node, i.Container)
-		if !selected || !found || !stopped && (!i.State.Runs() || i.State == workload.StateStopping) {
+		running := i.State.Runs() && i.State != workload.StateStopping
+		usable := running || stopped
+		if !selected || !found || !usable {
 			continue
 		}
 		if err := v.s.mayEnter(ctx, p, i.Node, c); err != nil {
@@ -210,7 +227,13 @@ func (s *Service) AuthorizeLogs(p auth.Principal, node string) error {
 
 // Logs calls deliver for each log line of a container until the log ends, ctx is done, or deliver fails. The node and
 // the container are given by ID or name and looked up in possibly stale state, so logs are readable without a quorum.
-func (s *Service) Logs(ctx context.Context, p auth.Principal, ref string, r workload.LogRequest, deliver func(workload.LogLine) error) error {
+func (s *Service) Logs(
+	ctx context.Context,
+	p auth.Principal,
+	ref string,
+	r workload.LogRequest,
+	deliver func(workload.LogLine) error,
+) error {
 	n, err := s.find(ref)
 	if err := s.AuthorizeLogs(p, n.ID); err != nil {
 		return err
@@ -225,7 +248,8 @@ func (s *Service) Logs(ctx context.Context, p auth.Principal, ref string, r work
 	if !ok {
 		c = workload.Container{ID: r.Container, Name: r.Container}
 	}
-	if err := auth.Authorize(p, auth.LogsRead, auth.Resource{Owner: n.ID, App: c.Labels[workload.LabelApp]}); err != nil {
+	resource := auth.Resource{Owner: n.ID, App: c.Labels[workload.LabelApp]}
+	if err := auth.Authorize(p, auth.LogsRead, resource); err != nil {
 		return Classify(err)
 	}
 	c.NodeName = n.Name
@@ -255,7 +279,13 @@ func (s *Service) open(ctx context.Context, n topology.Node, r workload.StreamRe
 }
 
 // readLog delivers the lines of one container.
-func (s *Service) readLog(ctx context.Context, n topology.Node, c workload.Container, r workload.LogRequest, deliver func(workload.LogLine) error) error {
+func (s *Service) readLog(
+	ctx context.Context,
+	n topology.Node,
+	c workload.Container,
+	r workload.LogRequest,
+	deliver func(workload.LogLine) error,
+) error {
 	r.Container = c.ID
 	w, err := s.open(ctx, n, workload.StreamRequest{Logs: &r})
 	if err != nil {
@@ -279,7 +309,9 @@ func (s *Service) readLog(ctx context.Context, n topology.Node, c workload.Conta
 		if err := json.Unmarshal(line, &l); err != nil {
 			return fmt.Errorf("read logs of %s on %s: %w", c.Name, n.Name, err)
 		}
-		l.Node, l.NodeName, l.Container = n.ID, n.Name, c.Name
+		l.Node = n.ID
+		l.NodeName = n.Name
+		l.Container = c.Name
 		l.App, l.Service, l.Slot = instanceOf(c)
 		if err := deliver(l); err != nil {
 			return err
@@ -317,7 +349,8 @@ func (o *output) Read(b []byte) (int, error) {
 		case workload.PieceStdout:
 			o.rest = p.Data
 		case workload.PieceEnd:
-			o.ended, o.end = true, p.End
+			o.ended = true
+			o.end = p.End
 			return 0, io.EOF
 		}
 	}
@@ -329,8 +362,12 @@ func (o *output) Read(b []byte) (int, error) {
 // faults maps stream faults to error kinds.
 func faults() map[workload.Fault]Kind {
 	return map[workload.Fault]Kind{
-		workload.FaultInvalid: KindInvalid, workload.FaultNotFound: KindNotFound, workload.FaultConflict: KindConflict,
-		workload.FaultTooMany: KindTooMany, workload.FaultUnavailable: KindUnavailable, workload.FaultFailed: KindInternal,
+		workload.FaultInvalid:     KindInvalid,
+		workload.FaultNotFound:    KindNotFound,
+		workload.FaultConflict:    KindConflict,
+		workload.FaultTooMany:     KindTooMany,
+		workload.FaultUnavailable: KindUnavailable,
+		workload.FaultFailed:      KindInternal,
 	}
 }
 

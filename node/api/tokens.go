@@ -38,18 +38,28 @@ func (s *Service) createToken(ctx context.Context, p auth.Principal, r TokenRequ
 	case !r.Role.Valid() && r.Role != auth.RoleCluster:
 		return TokenCreated{}, Invalidf("create token: invalid role %q: must be sub, master or cluster", r.Role)
 	case r.Role == auth.RoleCluster && s.Knowledge.Topology().ParentCluster != "":
-		return TokenCreated{}, Conflictf("this cluster has a parent, so it cannot have children").WithHint("create the token on the parent cluster, %s", s.Knowledge.Topology().ParentCluster)
+		return TokenCreated{}, Conflictf("this cluster has a parent, so it cannot have children").
+			WithHint("create the token on the parent cluster, %s", s.Knowledge.Topology().ParentCluster)
 	case r.Once && r.Role == auth.RoleCluster:
 		return TokenCreated{}, Invalidf("create token: a cluster token cannot be single-use")
 	case r.ExpectedOnly && r.Role != topology.RoleSub:
-		return TokenCreated{}, Invalidf("create token: expected boards can only join as subs").WithHint("run `piccolo node promote` later to make one a master")
+		return TokenCreated{}, Invalidf("create token: expected boards can only join as subs").
+			WithHint("run `piccolo node promote` later to make one a master")
 	case ttl < MinTokenTTL || ttl > MaxTokenTTL:
-		return TokenCreated{}, Invalidf("create token: invalid ttl %s: must be between 1m and %dh (%d days)", ttl, MaxTokenTTL/time.Hour, MaxTokenTTL/(24*time.Hour))
+		return TokenCreated{}, Invalidf("create token: invalid ttl %s: must be between 1m and %dh (%d days)",
+			ttl, MaxTokenTTL/time.Hour, MaxTokenTTL/(24*time.Hour))
 	case len(r.Description) > MaxDescription:
-		return TokenCreated{}, Invalidf("create token: description is too long (%d bytes): the limit is %d", len(r.Description), MaxDescription)
+		return TokenCreated{}, Invalidf("create token: description is too long (%d bytes): the limit is %d",
+			len(r.Description), MaxDescription)
 	}
 	token, kept, err := auth.NewJoinToken(auth.JoinOptions{
-		Fingerprint: s.Fingerprint, Role: r.Role, TTL: ttl, Now: s.Now(), Description: r.Description, Once: r.Once, ExpectedOnly: r.ExpectedOnly,
+		Fingerprint:  s.Fingerprint,
+		Role:         r.Role,
+		TTL:          ttl,
+		Now:          s.Now(),
+		Description:  r.Description,
+		Once:         r.Once,
+		ExpectedOnly: r.ExpectedOnly,
 	})
 	if err != nil {
 		return TokenCreated{}, err
@@ -95,7 +105,8 @@ var DeleteToken = op.Op[string, op.None]{
 
 func (s *Service) deleteToken(ctx context.Context, _ auth.Principal, id string) (err error) {
 	if err = s.Tokens.DeleteToken(ctx, id); errors.Is(err, storeerr.ErrNotFound) {
-		return NotFoundf("join token %q not found", topology.Shorten(auth.Redact(id))).WithHint("run `piccolo token ls` to list the tokens")
+		return NotFoundf("join token %q not found", topology.Shorten(auth.Redact(id))).
+			WithHint("run `piccolo token ls` to list the tokens")
 	}
 	return err
 }
@@ -151,7 +162,11 @@ var CreateAdminToken = op.Op[AdminTokenRequest, AdminTokenCreated]{
 	Created: func(x AdminTokenCreated) string { return x.ID },
 }
 
-func (s *Service) createAdminToken(ctx context.Context, p auth.Principal, r AdminTokenRequest) (AdminTokenCreated, error) {
+func (s *Service) createAdminToken(
+	ctx context.Context,
+	p auth.Principal,
+	r AdminTokenRequest,
+) (AdminTokenCreated, error) {
 	r.User = cmp.Or(r.User, "admin")
 	ttl := time.Duration(r.TTL)
 	if err := topology.ValidateName(r.User); err != nil {
@@ -159,11 +174,19 @@ func (s *Service) createAdminToken(ctx context.Context, p auth.Principal, r Admi
 	}
 	switch {
 	case ttl != 0 && (ttl < MinTokenTTL || ttl > MaxTokenTTL):
-		return AdminTokenCreated{}, Invalidf("create admin token: invalid ttl %s: must be between 1m and %dh (%d days), or omitted", ttl, MaxTokenTTL/time.Hour, MaxTokenTTL/(24*time.Hour))
+		return AdminTokenCreated{}, Invalidf("create admin token: invalid ttl %s: "+
+			"must be between 1m and %dh (%d days), or omitted", ttl, MaxTokenTTL/time.Hour, MaxTokenTTL/(24*time.Hour))
 	case len(r.Description) > MaxDescription:
-		return AdminTokenCreated{}, Invalidf("create admin token: description is too long (%d bytes): the limit is %d", len(r.Description), MaxDescription)
+		return AdminTokenCreated{}, Invalidf("create admin token: description is too long (%d bytes): the limit is %d",
+			len(r.Description), MaxDescription)
 	}
-	token, kept, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: s.Fingerprint, User: r.User, TTL: ttl, Now: s.Now(), Description: r.Description})
+	token, kept, err := auth.NewAPIToken(auth.APIOptions{
+		Fingerprint: s.Fingerprint,
+		User:        r.User,
+		TTL:         ttl,
+		Now:         s.Now(),
+		Description: r.Description,
+	})
 	if err != nil {
 		return AdminTokenCreated{}, err
 	}
@@ -204,7 +227,8 @@ var DeleteAdminToken = op.Op[string, op.None]{
 
 func (s *Service) deleteAdminToken(ctx context.Context, _ auth.Principal, id string) (err error) {
 	if err = s.Tokens.DeleteAdminToken(ctx, id); errors.Is(err, storeerr.ErrNotFound) {
-		return NotFoundf("admin token %q not found", topology.Shorten(auth.Redact(id))).WithHint("run `piccolo token ls --admin` to list the tokens")
+		return NotFoundf("admin token %q not found", topology.Shorten(auth.Redact(id))).
+			WithHint("run `piccolo token ls --admin` to list the tokens")
 	}
 	return err
 }

@@ -37,7 +37,8 @@ func unsavedData(apps []workload.App, instances []workload.InstanceStatus) (name
 		for _, svc := range app.Services {
 			for _, m := range svc.Spec.Mounts {
 				path := m.HostPath(nil)
-				if path != "" && !slices.ContainsFunc(written, func(dir string) bool { return workload.PathWithin(path, dir) }) {
+				containsPath := func(dir string) bool { return workload.PathWithin(path, dir) }
+				if path != "" && !slices.ContainsFunc(written, containsPath) {
 					add(path + " (read-only in " + app.Name + ")")
 				}
 			}

@@ -145,7 +145,8 @@ var RemoveKey = op.Op[string, op.None]{
 	Needs: auth.UsersWrite, Audit: func(id string) (string, string) { return "remove key", id },
 	Check: func(id string) error {
 		if _, bad := auth.ParseAPIToken(id); bad == nil {
-			return Invalidf("remove key: expected a key ID, not the key itself").WithHint("run `piccolo key ls` to list the IDs")
+			return Invalidf("remove key: expected a key ID, not the key itself").
+				WithHint("run `piccolo key ls` to list the IDs")
 		}
 		return nil
 	},

@@ -84,7 +84,12 @@ func (View) VisibleClusterApps(p auth.Principal, list []workload.ClusterAppStatu
 }
 
 // PutFile stores a secret or config as p.
-func (v View) PutFile(ctx context.Context, p auth.Principal, kind workload.FileKind, r FileRequest) (FileChanged, error) {
+func (v View) PutFile(
+	ctx context.Context,
+	p auth.Principal,
+	kind workload.FileKind,
+	r FileRequest,
+) (FileChanged, error) {
 	return v.s.PutFile(ctx, p, kind, r)
 }
 

@@ -30,7 +30,8 @@ func seeText(p auth.Principal, t workload.Text) workload.Text {
 
 // seeMarked applies seeText to a text without a code.
 func seeMarked(p auth.Principal, text *string, marks *workload.Marks) {
-	*text, *marks = seeText(p, workload.Text{Plain: *text, Marks: *marks}).Plain, ""
+	*text = seeText(p, workload.Text{Plain: *text, Marks: *marks}).Plain
+	*marks = ""
 }
 
 // visible returns the elements for which see returns true, including any redactions that see makes.
@@ -48,7 +49,8 @@ func visible[T any](p auth.Principal, list []T, see func(auth.Principal, *T) boo
 }
 
 func seeApp(p auth.Principal, a *workload.AppStatus) bool {
-	if a.SetWhy(seeText(p, a.Why())); !may(p, auth.LogsRead) {
+	a.SetWhy(seeText(p, a.Why()))
+	if !may(p, auth.LogsRead) {
 		a.Log = nil
 	}
 	a.Services = visible(p, a.Services, func(p auth.Principal, s *workload.ServiceStatus) bool {
@@ -66,7 +68,8 @@ func seeRevision(p auth.Principal, a *workload.App) bool {
 }
 
 func seeInstance(p auth.Principal, i *workload.InstanceStatus) bool {
-	if i.SetWhy(seeText(p, i.Why())); !may(p, auth.LogsRead) {
+	i.SetWhy(seeText(p, i.Why()))
+	if !may(p, auth.LogsRead) {
 		i.Log = nil
 	}
 	return p.Sees(i.App)
@@ -108,7 +111,9 @@ func seeSelf(p auth.Principal, self SelfStatus, instances []workload.InstanceSta
 		return !p.Sees(app)
 	})
 	self.StoppedLocally = slices.DeleteFunc(slices.Clone(self.StoppedLocally), func(id string) bool {
-		return !slices.ContainsFunc(instances, func(i workload.InstanceStatus) bool { return i.ID == id && p.Sees(i.App) })
+		return !slices.ContainsFunc(instances, func(i workload.InstanceStatus) bool {
+			return i.ID == id && p.Sees(i.App)
+		})
 	})
 	return self
 }
@@ -159,7 +164,11 @@ func VisibleObject(p auth.Principal, kind string, object json.RawMessage) (json.
 	return nil, false
 }
 
-func visibleJSON[T any](p auth.Principal, object json.RawMessage, see func(auth.Principal, *T) bool) (json.RawMessage, bool) {
+func visibleJSON[T any](
+	p auth.Principal,
+	object json.RawMessage,
+	see func(auth.Principal, *T) bool,
+) (json.RawMessage, bool) {
 	var x T
 	if json.Unmarshal(object, &x) != nil || !see(p, &x) {
 		return nil, false

@@ -76,13 +76,24 @@ func DialAgent(ctx context.Context, address string, config *tls.Config) (*Agent,
 		grpc.WithDisableRetry(),
 		grpc.WithIdleTimeout(0),
 		grpc.WithStaticStreamWindowSize(window), grpc.WithStaticConnWindowSize(window),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveTime, Timeout: keepaliveTimeout, PermitWithoutStream: true}),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{
+			Time:                keepaliveTime,
+			Timeout:             keepaliveTimeout,
+			PermitWithoutStream: true,
+		}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(16<<20)),
 	)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("connect to %s: %w", address, err), conn.Close())
 	}
-	return &Agent{tls: conn, in: in, conn: g, rpc: piccolov1.NewNodeAgentServiceClient(g), Own: own, Master: conn.ConnectionState().PeerCertificates[0]}, nil
+	return &Agent{
+		tls:    conn,
+		in:     in,
+		conn:   g,
+		rpc:    piccolov1.NewNodeAgentServiceClient(g),
+		Own:    own,
+		Master: conn.ConnectionState().PeerCertificates[0],
+	}, nil
 }
 
 // Silence returns the time since data was last received from the master. With a healthy master it barely exceeds
@@ -99,7 +110,11 @@ func (a *Agent) Close() error {
 }
 
 // Register joins or rejoins the cluster as identity. It adds the certificate request and the key proof to r.
-func (a *Agent) Register(ctx context.Context, identity *pki.Identity, r workload.Registration) (_ workload.Admission, err error) {
+func (a *Agent) Register(
+	ctx context.Context,
+	identity *pki.Identity,
+	r workload.Registration,
+) (_ workload.Admission, err error) {
 	if r.CSR, err = identity.CSR(); err != nil {
 		return workload.Admission{}, err
 	}
@@ -115,14 +130,20 @@ func (a *Agent) Register(ctx context.Context, identity *pki.Identity, r workload
 
 // Attach runs a session until ctx is canceled or the connection is lost. It calls notice sequentially for each received
 // message, and sends each value from answers.
-func (a *Agent) Attach(ctx context.Context, h workload.Hello, notice func(workload.Notice), answers <-chan workload.Answer) error {
+func (a *Agent) Attach(
+	ctx context.Context,
+	h workload.Hello,
+	notice func(workload.Notice),
+	answers <-chan workload.Answer,
+) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := a.rpc.Attach(ctx)
 	if err != nil {
 		return fromStatus(err)
 	}
-	if err := stream.Send(&piccolov1.AgentMessage{Message: &piccolov1.AgentMessage_Hello{Hello: piccolov1.FromHello(h)}}); err != nil && !errors.Is(err, io.EOF) {
+	hello := &piccolov1.AgentMessage{Message: &piccolov1.AgentMessage_Hello{Hello: piccolov1.FromHello(h)}}
+	if err := stream.Send(hello); err != nil && !errors.Is(err, io.EOF) {
 		return fromStatus(err)
 	}
 	sent := make(chan error, 1)
@@ -171,7 +192,12 @@ func (a *Agent) History(ctx context.Context, h workload.History) (workload.Histo
 
 // Plan reports the applied plan revision and returns a newer plan, or nil if there is none.
 func (a *Agent) Plan(ctx context.Context, node string, applied int64, applyError string) (*workload.Plan, error) {
-	x, err := a.rpc.ReceiveConfig(ctx, &piccolov1.ConfigRequest{NodeId: node, AppliedRevision: applied, ApplyError: applyError, Format: topology.Format})
+	x, err := a.rpc.ReceiveConfig(ctx, &piccolov1.ConfigRequest{
+		NodeId:          node,
+		AppliedRevision: applied,
+		ApplyError:      applyError,
+		Format:          topology.Format,
+	})
 	if err != nil || x.GetPlan() == nil {
 		return nil, fromStatus(err)
 	}
@@ -180,7 +206,12 @@ func (a *Agent) Plan(ctx context.Context, node string, applied int64, applyError
 }
 
 // File returns the version and content of a secret or config used by an instance in the node's plan.
-func (a *Agent) File(ctx context.Context, node string, kind workload.FileKind, name string) (version string, content []byte, err error) {
+func (a *Agent) File(
+	ctx context.Context,
+	node string,
+	kind workload.FileKind,
+	name string,
+) (version string, content []byte, err error) {
 	x, err := a.rpc.FetchFile(ctx, &piccolov1.FetchFileRequest{NodeId: node, Kind: string(kind), Name: name})
 	return x.GetVersion(), x.GetContent(), fromStatus(err)
 }
@@ -245,9 +276,11 @@ func fromStatus(err error) error {
 	}
 	switch s.Code() {
 	case codes.DeadlineExceeded:
-		e.Kind, e.Err = api.KindUnavailable, context.DeadlineExceeded
+		e.Kind = api.KindUnavailable
+		e.Err = context.DeadlineExceeded
 	case codes.Canceled:
-		e.Kind, e.Err = api.KindUnavailable, context.Canceled
+		e.Kind = api.KindUnavailable
+		e.Err = context.Canceled
 	}
 	switch e.Kind {
 	case api.KindInvalid, api.KindTooLarge, api.KindTooMany:
@@ -305,7 +338,8 @@ func (a *Agent) FetchSecrets(ctx context.Context) (workload.Secrets, error) {
 // TakeSeat requests store membership for the caller at peerAddress and returns the peer addresses of the other members.
 // Only the leader can grant it. lost means that the caller has lost its data from an earlier membership.
 func (a *Agent) TakeSeat(ctx context.Context, peerAddress string, lost bool) ([]string, error) {
-	x, err := piccolov1.NewMasterServiceClient(a.conn).TakeSeat(ctx, &piccolov1.TakeSeatRequest{PeerAddress: peerAddress, Lost: lost})
+	request := &piccolov1.TakeSeatRequest{PeerAddress: peerAddress, Lost: lost}
+	x, err := piccolov1.NewMasterServiceClient(a.conn).TakeSeat(ctx, request)
 	return x.GetPeerAddresses(), fromStatus(err)
 }
 
@@ -318,18 +352,23 @@ func (a *Agent) Stand(ctx context.Context, mine workload.Standing) (workload.Sta
 // Stream opens the stream that the master requested from the node. It stays open until ctx is canceled or the wire is
 // closed.
 func (a *Agent) Stream(ctx context.Context, node string, id uint64) (workload.Wire, error) {
-	return opened(ctx, a.rpc.Stream, &piccolov1.StreamOpening{NodeId: node, Id: id})
+	return openWire(ctx, a.rpc.Stream, &piccolov1.StreamOpening{NodeId: node, Id: id})
 }
 
 // RelayStream opens a stream to a node that is attached to the remote master. It stays open until ctx is canceled or
 // the wire is closed. If the master rejects the request, the first Receive returns the error.
 func (a *Agent) RelayStream(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
-	return opened(ctx, piccolov1.NewMasterServiceClient(a.conn).Stream, &piccolov1.StreamOpening{NodeId: node, Request: piccolov1.FromStreamRequest(r)})
+	opening := &piccolov1.StreamOpening{NodeId: node, Request: piccolov1.FromStreamRequest(r)}
+	return openWire(ctx, piccolov1.NewMasterServiceClient(a.conn).Stream, opening)
 }
 
 type pieces = grpc.BidiStreamingClient[piccolov1.StreamPiece, piccolov1.StreamPiece]
 
-func opened(ctx context.Context, call func(context.Context, ...grpc.CallOption) (pieces, error), opening *piccolov1.StreamOpening) (workload.Wire, error) {
+func openWire(
+	ctx context.Context,
+	call func(context.Context, ...grpc.CallOption) (pieces, error),
+	opening *piccolov1.StreamOpening,
+) (workload.Wire, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	calls, err := call(ctx)
 	if err != nil {

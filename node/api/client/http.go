@@ -78,11 +78,19 @@ func (o *HTTPOptions) validate() error {
 	}
 	for _, server := range append([]string{o.Server}, o.Fallbacks...) {
 		u, err := url.Parse(server)
-		if err != nil || u.Scheme != "https" || u.Host == "" || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.User != nil || u.Fragment != "" {
+		if err != nil || !isHTTPSOrigin(u) {
 			return api.Invalidf("invalid server %.100q", server).WithHint("use the form https://10.0.0.1:7443")
 		}
 	}
 	return nil
+}
+
+// isHTTPSOrigin reports whether u consists only of the scheme https, a host and an optional port.
+func isHTTPSOrigin(u *url.URL) bool {
+	if u.Scheme != "https" || u.Host == "" || u.User != nil {
+		return false
+	}
+	return strings.Trim(u.Path, "/") == "" && u.RawQuery == "" && u.Fragment == ""
 }
 
 // HTTP is a REST client for one server. Its errors are *api.Error, except when the caller's context is canceled. It is
@@ -111,7 +119,8 @@ func NewHTTP(o HTTPOptions) (*HTTP, error) {
 	}
 	c := &HTTP{opts: o, transport: t, dialer: &dialer{}}
 	if o.Socket != "" {
-		c.name, c.base = "the daemon at "+o.Socket, "http://piccolo"
+		c.name = "the daemon at " + o.Socket
+		c.base = "http://piccolo"
 		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", o.Socket)
 		}
@@ -130,7 +139,8 @@ func NewHTTP(o HTTPOptions) (*HTTP, error) {
 		for _, server := range o.Fallbacks {
 			d.masters = append(d.masters, hostOf(server))
 		}
-		c.dialer, t.DialTLSContext = d, d.dial
+		c.dialer = d
+		t.DialTLSContext = d.dial
 	}
 	c.http = &http.Client{
 		Transport: t,
@@ -182,10 +192,12 @@ func reads(method, path string) bool {
 // repeat calls attempt again while its request has not started, or was interrupted and is a read or Repeatable. The
 // time in which a server works on the request does not count toward the limit.
 func (c *HTTP) repeat(ctx context.Context, read bool, attempt func() error) error {
-	limit, waited := retryTime, time.Duration(0)
+	limit := retryTime
+	waited := time.Duration(0)
 	var unknown error // of an attempt that may have taken effect
 	for n := 0; ; n++ {
-		began, asked := time.Now(), c.dialer.next.Load()
+		began := time.Now()
+		asked := c.dialer.next.Load()
 		err := attempt()
 		e, ok := errors.AsType[*api.Error](err)
 		if !ok {
@@ -201,7 +213,8 @@ func (c *HTTP) repeat(ctx context.Context, read bool, attempt func() error) erro
 			}
 			err = cmp.Or(unknown, err)
 		case op.IsRepeatable(ctx) && interrupted:
-			limit, unknown = restartTime, err
+			limit = restartTime
+			unknown = err
 			op.Report(ctx, op.Progress{Text: "trying again after an interruption"})
 		case !read || !interrupted && e.Kind != api.KindTooMany:
 			return err
@@ -212,11 +225,13 @@ func (c *HTTP) repeat(ctx context.Context, read bool, attempt func() error) erro
 		}
 		if e.NotStarted {
 			c.dialer.skip(asked)
-			if c.Close(); n < len(c.dialer.masters)-1 {
+			c.Close()
+			if n < len(c.dialer.masters)-1 {
 				continue
 			}
 		}
-		if waited += pause; !wake.Sleep(ctx, pause) {
+		waited += pause
+		if !wake.Sleep(ctx, pause) {
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return ctx.Err()
 			}
@@ -237,7 +252,10 @@ func (c *HTTP) once(ctx context.Context, method, path string, body []byte, out a
 		return nil, c.failed(res.Request, err, false)
 	}
 	if len(text) > maxAnswer {
-		return nil, &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("the response from %s is larger than %d bytes", c.name, maxAnswer)}
+		return nil, &api.Error{
+			Kind:    api.KindTooLarge,
+			Message: fmt.Sprintf("the response from %s is larger than %d bytes", c.name, maxAnswer),
+		}
 	}
 	if raw, ok := out.(*[]byte); ok {
 		*raw = text
@@ -259,7 +277,12 @@ func (c *HTTP) send(ctx context.Context, method, path string, head http.Header) 
 }
 
 // sendOnce is like exchange, for a request with a JSON body or none.
-func (c *HTTP) sendOnce(ctx context.Context, method, path string, body []byte, head http.Header) (*http.Response, error) {
+func (c *HTTP) sendOnce(
+	ctx context.Context,
+	method, path string,
+	body []byte,
+	head http.Header,
+) (*http.Response, error) {
 	if body != nil {
 		head.Set("Content-Type", "application/json")
 		if method == http.MethodPatch {
@@ -274,7 +297,12 @@ func (c *HTTP) sendOnce(ctx context.Context, method, path string, body []byte, h
 }
 
 // request builds a request with the token and format headers.
-func (c *HTTP) request(ctx context.Context, method, path string, body io.Reader, head http.Header) (*http.Request, error) {
+func (c *HTTP) request(
+	ctx context.Context,
+	method, path string,
+	body io.Reader,
+	head http.Header,
+) (*http.Request, error) {
 	r, err := http.NewRequestWithContext(ctx, method, c.base+path, body)
 	if err != nil {
 		return nil, api.Invalidf("request to %s: %w", c.name, err)
@@ -315,7 +343,8 @@ func (c *HTTP) failed(r *http.Request, cause error, unsent bool) error {
 		e.Err = errors.Join(e.Err, op.ErrInterrupted)
 	}
 	if unsent {
-		e.NotStarted, e.Err = true, errors.Join(e.Err, errUnreachable)
+		e.NotStarted = true
+		e.Err = errors.Join(e.Err, errUnreachable)
 	} else if !reads(r.Method, r.URL.RequestURI()) {
 		return e.OutcomeUnknown()
 	}
@@ -333,7 +362,8 @@ func readAsOf(res *http.Response) *time.Time {
 // refusal returns the error in a response.
 func (c *HTTP) refusal(res *http.Response) error {
 	text, err := io.ReadAll(io.LimitReader(res.Body, maxProblem))
-	if res.StatusCode == http.StatusRequestedRangeNotSatisfiable { // sent by http.ServeContent, without a problem document
+	if res.StatusCode == http.StatusRequestedRangeNotSatisfiable {
+		// sent by http.ServeContent, without a problem document
 		return api.Conflictf("request to %s: the requested range is beyond the end of the data", c.name)
 	}
 	media, _, _ := mime.ParseMediaType(res.Header.Get("Content-Type"))
@@ -343,7 +373,8 @@ func (c *HTTP) refusal(res *http.Response) error {
 	}
 	p.Status = res.StatusCode
 	// Masters before format 4 send only this header, and may do so in the middle of a long operation.
-	if p.Status == http.StatusServiceUnavailable && res.Header.Get("Retry-After") != "" && res.Request.Header.Get("Accept") == "application/json" {
+	retryLater := p.Status == http.StatusServiceUnavailable && res.Header.Get("Retry-After") != ""
+	if retryLater && res.Request.Header.Get("Accept") == "application/json" {
 		p.NotStarted = true
 	}
 	return p.Err()
@@ -351,13 +382,18 @@ func (c *HTTP) refusal(res *http.Response) error {
 
 // notPiccolo returns the error for a response that a Piccolo server would not send.
 func (c *HTTP) notPiccolo(cause error) error {
-	return &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("request to %s: not a compatible piccolo server: %v", c.name, cause),
-		Hint: "check that this is the address of a piccolo master", Err: cause}
+	return &api.Error{
+		Kind:    api.KindUnavailable,
+		Message: fmt.Sprintf("request to %s: not a compatible piccolo server: %v", c.name, cause),
+		Hint:    "check that this is the address of a piccolo master",
+		Err:     cause,
+	}
 }
 
 // broken reports whether an established connection was lost, so that the request can be retried on a new one.
 func broken(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // explain converts a connection error to an *api.Error with a hint.
@@ -383,11 +419,14 @@ func (c *HTTP) explain(ctx context.Context, err error) error {
 		e.Hint = "try again, or run `journalctl --namespace +piccolo -u piccolo` on that node to see its logs"
 	case errors.Is(err, pki.ErrOtherCluster), errors.Is(err, pki.ErrWrongFingerprint):
 		e.Kind = api.KindDenied
-		e.Hint = "the server does not belong to the pinned cluster: run `piccolo login` if this is a different or recreated cluster; otherwise another host is using this address"
+		e.Hint = "the server does not belong to the pinned cluster: " +
+			"run `piccolo login` if this is a different or recreated cluster; " +
+			"otherwise another host is using this address"
 	case errors.Is(err, pki.ErrNotAMaster):
 		e.Hint = "use the address of a master"
 	case errors.Is(err, pki.ErrExpired), errors.Is(err, pki.ErrRevoked), errors.Is(err, pki.ErrBadCertificate):
-		e.Kind, e.Hint = api.KindDenied, ""
+		e.Kind = api.KindDenied
+		e.Hint = ""
 	case errors.Is(err, pki.ErrNotPiccolo):
 		e.Hint = "check that this is the address of a piccolo master; masters listen on port 7443"
 	case errors.Is(err, pki.ErrClock):
@@ -403,11 +442,19 @@ func (c *HTTP) explainSocket(err error) error {
 	}
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, fs.ErrNotExist):
-		return &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("cannot connect to the piccolo daemon on this machine (%s)", c.opts.Socket),
-			Hint: "run `systemctl status piccolo` to check that it is running", Err: err}
+		return &api.Error{
+			Kind:    api.KindUnavailable,
+			Message: fmt.Sprintf("cannot connect to the piccolo daemon on this machine (%s)", c.opts.Socket),
+			Hint:    "run `systemctl status piccolo` to check that it is running",
+			Err:     err,
+		}
 	case errors.Is(err, fs.ErrPermission):
-		return &api.Error{Kind: api.KindDenied, Message: fmt.Sprintf("the daemon's socket %s is accessible only to root", c.opts.Socket),
-			Hint: "use sudo, or `piccolo login` to a master", Err: err}
+		return &api.Error{
+			Kind:    api.KindDenied,
+			Message: fmt.Sprintf("the daemon's socket %s is accessible only to root", c.opts.Socket),
+			Hint:    "use sudo, or `piccolo login` to a master",
+			Err:     err,
+		}
 	}
 	return nil
 }
@@ -463,7 +510,8 @@ func (d *dialer) dial(ctx context.Context, _, address string) (net.Conn, error) 
 			return nil, first
 		}
 	}
-	if errors.Is(first, context.DeadlineExceeded) { // on a slow link every master times out, so retry with the full timeout
+	if errors.Is(first, context.DeadlineExceeded) {
+		// on a slow link every master times out, so retry with the full timeout
 		if conn, err := pki.Dial(ctx, address, d.config); err == nil {
 			return conn, nil
 		}
@@ -480,5 +528,8 @@ func (d *dialer) try(ctx context.Context, address string) (net.Conn, error) {
 // lost reports whether err means that the master is unreachable or no longer a master, as opposed to an untrusted peer.
 func lost(err error) bool {
 	var failed *net.OpError
-	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, pki.ErrNotAMaster) || errors.As(err, &failed) && failed.Op == "dial"
+	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, pki.ErrNotAMaster) {
+		return true
+	}
+	return errors.As(err, &failed) && failed.Op == "dial"
 }

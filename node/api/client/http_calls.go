@@ -257,8 +257,8 @@ func (c *HTTP) Revisions(ctx context.Context, name string) (Answer[[]workload.Ap
 	return Read(ctx, c, api.ListRevisions, name)
 }
 
-// deployTimeouts is the limit of a deploy, in multiples of Timeout. The master may ask a registry, and repeats its writes
-// after each concurrent deploy.
+// deployTimeouts is the limit of a deploy, in multiples of Timeout. The master may ask a registry, and repeats its
+// writes after each concurrent deploy.
 const deployTimeouts = 3
 
 // Deploy makes app the desired revision. With dryRun it only returns what would happen, assuming that the files in
@@ -269,7 +269,8 @@ func (c *HTTP) Deploy(ctx context.Context, app workload.App, dryRun bool, change
 
 // Submit is like Deploy, with all options of the request. The name is that of r.App.
 func (c *HTTP) Submit(ctx context.Context, r api.DeployRequest) (api.Deployment, error) {
-	r.Name, r.App = r.App.Name, c.forMasters(ctx, r.App)
+	r.Name = r.App.Name
+	r.App = c.forMasters(ctx, r.App)
 	slow := c.withHeaderTimeout(deployTimeouts * c.opts.Timeout)
 	defer slow.Close()
 	slow.opts.Timeout *= deployTimeouts
@@ -282,7 +283,8 @@ func (c *HTTP) forMasters(ctx context.Context, app workload.App) workload.App {
 		return app
 	}
 	nodes, _ := c.Nodes(ctx) // on error, the master decides
-	if slices.ContainsFunc(nodes.Value, func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.Format < 3 }) {
+	isOlderMaster := func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.Format < 3 }
+	if slices.ContainsFunc(nodes.Value, isOlderMaster) {
 		app = app.Clone()
 		for i := range app.Services {
 			app.Services[i].Placement.Floating = false
@@ -343,12 +345,22 @@ func (c *HTTP) Config(ctx context.Context, name string) (workload.File, error) {
 }
 
 // PutFile stores a secret or config.
-func (c *HTTP) PutFile(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
+func (c *HTTP) PutFile(
+	ctx context.Context,
+	kind workload.FileKind,
+	name string,
+	in api.FileContent,
+) (api.FileChanged, error) {
 	return ofKind(api.PutSecret, kind).Call(ctx, c, api.FileRequest{Name: name, File: in})
 }
 
 // TryFile is a dry run of PutFile.
-func (c *HTTP) TryFile(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
+func (c *HTTP) TryFile(
+	ctx context.Context,
+	kind workload.FileKind,
+	name string,
+	in api.FileContent,
+) (api.FileChanged, error) {
 	return ofKind(api.PutSecret, kind).Call(ctx, c, api.FileRequest{Name: name, File: in, DryRun: true})
 }
 
@@ -411,11 +423,20 @@ func (c *HTTP) Blob(ctx context.Context, digest string, offset int64) (io.ReadCl
 	size, ok := wholeSize(res, offset)
 	if !ok {
 		cancel(nil)
-		return nil, 0, errors.Join(c.notPiccolo(fmt.Errorf("unexpected status %s for a blob range", res.Status)), res.Body.Close())
+		unexpected := c.notPiccolo(fmt.Errorf("unexpected status %s for a blob range", res.Status))
+		return nil, 0, errors.Join(unexpected, res.Body.Close())
 	}
-	silent := &api.Error{Kind: api.KindUnavailable, Message: "fetch a blob from " + c.name + ": no data received for " + c.opts.Silence.String()}
+	silent := &api.Error{
+		Kind:    api.KindUnavailable,
+		Message: "fetch a blob from " + c.name + ": no data received for " + c.opts.Silence.String(),
+	}
 	timer := time.AfterFunc(c.opts.Silence, func() { cancel(silent) })
-	return &blobBody{alive: alive{r: res.Body, timer: timer, silence: c.opts.Silence}, ctx: ctx, cancel: cancel, close: res.Body.Close}, size, nil
+	return &blobBody{
+		alive:  alive{r: res.Body, timer: timer, silence: c.opts.Silence},
+		ctx:    ctx,
+		cancel: cancel,
+		close:  res.Body.Close,
+	}, size, nil
 }
 
 func wholeSize(res *http.Response, offset int64) (int64, bool) {
@@ -450,10 +471,19 @@ func (b *blobBody) Close() error {
 
 // WriteBlob uploads body as the part of a blob that starts at offset. size is the total size of the blob. It fails if
 // the upload stalls for HTTPOptions.Silence.
-func (c *HTTP) WriteBlob(ctx context.Context, digest string, offset, size int64, body io.Reader) (u api.BlobUpload, err error) {
+func (c *HTTP) WriteBlob(
+	ctx context.Context,
+	digest string,
+	offset, size int64,
+	body io.Reader,
+) (u api.BlobUpload, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := &api.Error{Kind: api.KindUnavailable, Message: "send a blob to " + c.name + ": upload stalled for " + c.opts.Silence.String(), Hint: "try again to resume the upload"}
+	silent := &api.Error{
+		Kind:    api.KindUnavailable,
+		Message: "send a blob to " + c.name + ": upload stalled for " + c.opts.Silence.String(),
+		Hint:    "try again to resume the upload",
+	}
 	timer := time.AfterFunc(c.opts.Silence, func() { cancel(silent) })
 	defer timer.Stop()
 	slow := c.withHeaderTimeout(c.opts.Silence)
@@ -506,7 +536,11 @@ func (c *HTTP) SaveBackup(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	defer res.Body.Close()
-	silent := &api.Error{Kind: api.KindUnavailable, Message: "fetch the backup from " + c.name + ": no data received for " + c.opts.Silence.String(), Hint: "try again"}
+	silent := &api.Error{
+		Kind:    api.KindUnavailable,
+		Message: "fetch the backup from " + c.name + ": no data received for " + c.opts.Silence.String(),
+		Hint:    "try again",
+	}
 	timer := time.AfterFunc(c.opts.Silence, func() { cancel(silent) })
 	defer timer.Stop()
 	own := &ownWriter{w: w}
@@ -538,7 +572,8 @@ type ownWriter struct {
 
 func (o *ownWriter) Write(b []byte) (int, error) {
 	n, err := o.w.Write(b)
-	o.used, o.err = true, errors.Join(o.err, err)
+	o.used = true
+	o.err = errors.Join(o.err, err)
 	return n, err
 }
 

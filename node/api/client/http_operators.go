@@ -70,7 +70,8 @@ func (c *HTTP) Acknowledge(ctx context.Context, id string) (api.Acknowledgement,
 // Acknowledge is [HTTP.Acknowledge] for any op.Doer.
 func Acknowledge(ctx context.Context, c op.Doer, id string) (api.Acknowledgement, error) {
 	a, err := api.Acknowledge.Call(ctx, c, id)
-	if err != nil && api.Classify(err).Kind == api.KindNotFound && mayBeFormat0(ctx, c) { // format 0 has only the older route
+	if err != nil && api.Classify(err).Kind == api.KindNotFound && mayBeFormat0(ctx, c) {
+		// format 0 has only the older route
 		_, err = api.AcknowledgeAlert.Call(ctx, c, id)
 	}
 	return a, err
@@ -79,7 +80,8 @@ func Acknowledge(ctx context.Context, c op.Doer, id string) (api.Acknowledgement
 // mayBeFormat0 reports whether any master may still use format 0.
 func mayBeFormat0(ctx context.Context, c op.Doer) bool {
 	nodes, err := api.ListNodes.Call(ctx, c, op.None{})
-	return err != nil || slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.Format == 0 })
+	isFormat0Master := func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.Format == 0 }
+	return err != nil || slices.ContainsFunc(nodes, isFormat0Master)
 }
 
 // AlertConfig returns the channels, rules and routes.

@@ -15,7 +15,12 @@ const relayTimeout = 3 * time.Minute
 // Relay returns a RoundTripper that forwards requests to the server, adding the token if there is one. Each request
 // uses a new connection, so none hangs on an old connection to a master that lost power.
 func (c *HTTP) Relay() http.RoundTripper {
-	t := &http.Transport{DisableKeepAlives: true, DisableCompression: true, ResponseHeaderTimeout: relayTimeout, DialContext: c.transport.DialContext}
+	t := &http.Transport{
+		DisableKeepAlives:     true,
+		DisableCompression:    true,
+		ResponseHeaderTimeout: relayTimeout,
+		DialContext:           c.transport.DialContext,
+	}
 	if dial := c.transport.DialTLSContext; dial != nil {
 		t.DialTLSContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
@@ -25,7 +30,13 @@ func (c *HTTP) Relay() http.RoundTripper {
 				return nil, err
 			}
 			if tcp := tcpOf(conn); tcp != nil { // keepalives only speed up the detection of a lost master
-				_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: 4 * time.Second, Interval: 2 * time.Second, Count: 3})
+				keepAlive := net.KeepAliveConfig{
+					Enable:   true,
+					Idle:     4 * time.Second,
+					Interval: 2 * time.Second,
+					Count:    3,
+				}
+				_ = tcp.SetKeepAliveConfig(keepAlive)
 			}
 			return conn, nil
 		}

@@ -29,13 +29,23 @@ import (
 // Logs calls deliver for each log line of a container. The node and container are given by ID or name. It returns at
 // the end of the log unless r.Follow is set. An error from deliver is returned unchanged. partly is true if the server
 // is a sub, which knows only its own containers.
-func (c *HTTP) Logs(ctx context.Context, node string, r workload.LogRequest, deliver func(workload.LogLine) error) (partly bool, err error) {
+func (c *HTTP) Logs(
+	ctx context.Context,
+	node string,
+	r workload.LogRequest,
+	deliver func(workload.LogLine) error,
+) (partly bool, err error) {
 	path := "/api/v1/nodes/" + url.PathEscape(node) + "/containers/" + url.PathEscape(r.Container) + "/logs"
 	return c.logs(ctx, path, url.Values{}, r, deliver)
 }
 
 // AppLogs is like Logs for all containers of an app or of one of its services, ordered by time.
-func (c *HTTP) AppLogs(ctx context.Context, app, service string, r workload.LogRequest, deliver func(workload.LogLine) error) (partly bool, err error) {
+func (c *HTTP) AppLogs(
+	ctx context.Context,
+	app, service string,
+	r workload.LogRequest,
+	deliver func(workload.LogLine) error,
+) (partly bool, err error) {
 	q := url.Values{"app": {app}}
 	if service != "" {
 		q.Set("service", service)
@@ -43,7 +53,13 @@ func (c *HTTP) AppLogs(ctx context.Context, app, service string, r workload.LogR
 	return c.logs(ctx, "/api/v1/logs", q, r, deliver)
 }
 
-func (c *HTTP) logs(ctx context.Context, path string, q url.Values, r workload.LogRequest, deliver func(workload.LogLine) error) (partly bool, err error) {
+func (c *HTTP) logs(
+	ctx context.Context,
+	path string,
+	q url.Values,
+	r workload.LogRequest,
+	deliver func(workload.LogLine) error,
+) (partly bool, err error) {
 	q.Set("tail", strconv.Itoa(r.Tail))
 	if r.Follow {
 		q.Set("follow", "1")
@@ -61,7 +77,10 @@ func (c *HTTP) logs(ctx context.Context, path string, q url.Values, r workload.L
 	}
 	defer res.Body.Close()
 	partly = readAsOf(res) != nil
-	silent := &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("read logs from %s: no data received for %s", c.name, c.opts.Silence)}
+	silent := &api.Error{
+		Kind:    api.KindUnavailable,
+		Message: fmt.Sprintf("read logs from %s: no data received for %s", c.name, c.opts.Silence),
+	}
 	timer := time.AfterFunc(c.opts.Silence, func() { cancel(silent) })
 	defer timer.Stop()
 	in := bufio.NewReader(&alive{r: res.Body, timer: timer, silence: c.opts.Silence})
@@ -73,8 +92,12 @@ func (c *HTTP) logs(ctx context.Context, path string, q url.Values, r workload.L
 		case errors.Is(context.Cause(ctx), silent):
 			return partly, silent
 		case broken(err) && ctx.Err() == nil:
-			return partly, &api.Error{Kind: api.KindUnavailable, Err: err, Message: fmt.Sprintf("read logs from %s: connection lost: %v", c.name, err),
-				Hint: "the connection also closes if the output is not read for about 20s; use --since to resume"}
+			return partly, &api.Error{
+				Kind:    api.KindUnavailable,
+				Err:     err,
+				Message: fmt.Sprintf("read logs from %s: connection lost: %v", c.name, err),
+				Hint:    "the connection also closes if the output is not read for about 20s; use --since to resume",
+			}
 		case err != nil:
 			return partly, c.explain(ctx, err)
 		}
@@ -122,7 +145,8 @@ func (c *HTTP) Exec(ctx context.Context, node string, r workload.ExecRequest, t 
 			switch {
 			case in.err != nil:
 				// Cancel instead of closing stdin, or the command would treat partial input as complete.
-				cancel(api.Invalidf("%s: read standard input: %w", doing, in.err).WithHint("omit -i if the command does not read input"))
+				cancel(api.Invalidf("%s: read standard input: %w", doing, in.err).
+					WithHint("omit -i if the command does not read input"))
 			case err == nil:
 				_ = s.CloseStdin()
 			}
@@ -168,7 +192,11 @@ func (c *HTTP) output(ctx context.Context, s *stream.Conn, doing string, t Termi
 		case ctx.Err() != nil:
 			return 0, ctx.Err()
 		case err != nil:
-			return 0, &api.Error{Kind: api.KindUnavailable, Message: doing + ": the connection to " + c.name + " was lost", Err: err}
+			return 0, &api.Error{
+				Kind:    api.KindUnavailable,
+				Message: doing + ": the connection to " + c.name + " was lost",
+				Err:     err,
+			}
 		}
 		switch p.Kind {
 		case workload.PieceStdout:
@@ -195,7 +223,8 @@ func detectLoss(conn net.Conn) error {
 	if tcp == nil {
 		return nil // local socket
 	}
-	if err := tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3}); err != nil {
+	keepAlive := net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3}
+	if err := tcp.SetKeepAliveConfig(keepAlive); err != nil {
 		return err
 	}
 	raw, err := tcp.SyscallConn()
@@ -246,9 +275,15 @@ func (c *upgradedConn) Write(b []byte) (int, error) { return c.both.Write(b) }
 func (c *upgradedConn) Close() error                { return c.both.Close() }
 
 // upgrade switches a connection to protocol and returns it with the response headers.
-func (c *HTTP) upgrade(ctx context.Context, method, path, protocol string, body []byte) (*upgradedConn, http.Header, error) {
+func (c *HTTP) upgrade(
+	ctx context.Context,
+	method, path, protocol string,
+	body []byte,
+) (*upgradedConn, http.Header, error) {
 	var conn net.Conn
-	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }})
+	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn },
+	})
 	res, err := c.sendOnce(traced, method, path, body, http.Header{"Connection": {"Upgrade"}, "Upgrade": {protocol}})
 	if err != nil {
 		return nil, nil, err
@@ -276,8 +311,18 @@ const maxChange = 4 << 20
 // returns an *api.Error only if the first attempt fails or the server rejects the request for a reason other than being
 // busy.
 func (c *HTTP) Watch(ctx context.Context, kinds []string, lastID string, on func(feed.Change) error) error {
-	w := &watch{c: c, path: "/api/v1/watch?" + url.Values{"kinds": {strings.Join(kinds, ",")}}.Encode(), lastID: lastID, on: on}
-	wait := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 2, RandomizationFactor: 0.3, MaxInterval: 5 * time.Second}
+	w := &watch{
+		c:      c,
+		path:   "/api/v1/watch?" + url.Values{"kinds": {strings.Join(kinds, ",")}}.Encode(),
+		lastID: lastID,
+		on:     on,
+	}
+	wait := &backoff.ExponentialBackOff{
+		InitialInterval:     100 * time.Millisecond,
+		Multiplier:          2,
+		RandomizationFactor: 0.3,
+		MaxInterval:         5 * time.Second,
+	}
 	wait.Reset()
 	for {
 		received, err := w.once(ctx)
@@ -328,7 +373,10 @@ func (w *watch) once(ctx context.Context) (received bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	// The timer also cancels a connection attempt that hangs.
-	silent := &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("watch %s: no data received for %s", w.c.name, w.c.opts.Silence)}
+	silent := &api.Error{
+		Kind:    api.KindUnavailable,
+		Message: fmt.Sprintf("watch %s: no data received for %s", w.c.name, w.c.opts.Silence),
+	}
 	timer := time.AfterFunc(w.c.opts.Silence, func() { cancel(silent) })
 	defer timer.Stop()
 	head := http.Header{"Accept": {"text/event-stream"}}
@@ -351,7 +399,10 @@ func (w *watch) once(ctx context.Context) (received bool, err error) {
 		}
 		received = true
 		if change.Type == feed.TypeCut {
-			return received, &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("watch %s: the server ended the stream: %s", w.c.name, change.Reason)}
+			return received, &api.Error{
+				Kind:    api.KindUnavailable,
+				Message: fmt.Sprintf("watch %s: the server ended the stream: %s", w.c.name, change.Reason),
+			}
 		}
 		// Time spent in the callback does not count as idle.
 		timer.Stop()

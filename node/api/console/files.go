@@ -113,7 +113,10 @@ func (f *Files) pagePolicy(nonce, script string) string {
 			}
 		}
 	}
-	return closedPolicy + "; script-src 'self' '" + script + "'; style-src 'self' 'nonce-" + nonce + "'; img-src 'self' data:; form-action 'self'; connect-src " + connect
+	return closedPolicy +
+		"; script-src 'self' '" + script + "'" +
+		"; style-src 'self' 'nonce-" + nonce + "'" +
+		"; img-src 'self' data:; form-action 'self'; connect-src " + connect
 }
 
 // scriptHash returns the CSP source expression that allows the page's single inline script.

@@ -31,8 +31,14 @@ func (l *Loopback) URL() string { return "http://" + l.address.String() + Path +
 func (l *Loopback) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	const hint = "open the address printed by `piccolo ui`"
 	switch {
-	case r.Host != l.address.String() && r.Host != "localhost:"+strconv.Itoa(int(l.address.Port())): // guards against DNS rebinding
-		refuse(w, r, &api.Error{Kind: api.KindDenied, Err: auth.ErrDenied, Message: "this port only accepts requests for " + l.address.String(), Hint: hint})
+	case r.Host != l.address.String() && r.Host != "localhost:"+strconv.Itoa(int(l.address.Port())):
+		// guards against DNS rebinding
+		refuse(w, r, &api.Error{
+			Kind:    api.KindDenied,
+			Err:     auth.ErrDenied,
+			Message: "this port only accepts requests for " + l.address.String(),
+			Hint:    hint,
+		})
 	case !isFile(r) && !Proves(r, l.key):
 		refuse(w, r, Ended("the session requires the key from `piccolo ui`", hint))
 	case r.Method == http.MethodDelete && r.URL.Path == SessionPath: // the page discards the key itself

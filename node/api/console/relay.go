@@ -28,8 +28,11 @@ const relayTimeout = 10 * time.Second
 // relay returns a reverse proxy to a master. It preserves the Host header so that the master can check the origin.
 func relay(via http.RoundTripper, lost func(error) error) http.Handler {
 	return &httputil.ReverseProxy{
-		Transport: via, FlushInterval: -1, ErrorLog: log.New(io.Discard, "", 0), Rewrite: func(*httputil.ProxyRequest) {},
-		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) { refuse(w, r, lost(err)) },
+		Transport:     via,
+		FlushInterval: -1,
+		ErrorLog:      log.New(io.Discard, "", 0),
+		Rewrite:       func(*httputil.ProxyRequest) {},
+		ErrorHandler:  func(w http.ResponseWriter, r *http.Request, err error) { refuse(w, r, lost(err)) },
 	}
 }
 
@@ -56,7 +59,8 @@ func isFile(r *http.Request) bool {
 func OnSub(name string, via http.RoundTripper, nodes http.Handler) http.Handler {
 	master := relay(via, func(error) error {
 		return api.Unavailablef("%s is a sub and cannot reach a master", name).
-			WithHint("its containers keep running; try again in a moment, or run `piccolo status` on %s for details", name)
+			WithHint("its containers keep running; try again in a moment, or run `piccolo status` on %s for details",
+				name)
 	})
 	slots := make(chan struct{}, maxRelayed)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -66,8 +70,12 @@ func OnSub(name string, via http.RoundTripper, nodes http.Handler) http.Handler 
 			nodes.ServeHTTP(w, r)
 			return
 		case noCookie != nil && !isFile(r) && r.URL.Path != SessionPath:
-			refuse(w, r, &api.Error{Kind: api.KindUnauthenticated, Err: auth.ErrUnauthenticated,
-				Message: name + " is a sub and serves only the console", Hint: "sign in at " + Path + ", or send the request to a master"})
+			refuse(w, r, &api.Error{
+				Kind:    api.KindUnauthenticated,
+				Err:     auth.ErrUnauthenticated,
+				Message: name + " is a sub and serves only the console",
+				Hint:    "sign in at " + Path + ", or send the request to a master",
+			})
 			return
 		}
 		select {
@@ -77,7 +85,8 @@ func OnSub(name string, via http.RoundTripper, nodes http.Handler) http.Handler 
 			r.Header.Del("Authorization") // tokens must be sent directly to a master
 			master.ServeHTTP(timedWriter{w}, r)
 		case <-time.After(relayTimeout):
-			refuse(w, r, api.Unavailablef("%s is already forwarding %d requests", name, maxRelayed).WithHint("close some pages, or open the console on a master"))
+			refuse(w, r, api.Unavailablef("%s is already forwarding %d requests", name, maxRelayed).
+				WithHint("close some pages, or open the console on a master"))
 		case <-r.Context().Done():
 		}
 	})

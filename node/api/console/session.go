@@ -72,7 +72,15 @@ func (k Sessions) Cookie(s Session) *http.Cookie {
 func NoCookie() *http.Cookie { return cookie("", -1) }
 
 func cookie(value string, maxAge int) *http.Cookie {
-	return &http.Cookie{Name: CookieName, Value: value, Path: "/", MaxAge: maxAge, Secure: true, HttpOnly: true, SameSite: http.SameSiteStrictMode}
+	return &http.Cookie{
+		Name:     CookieName,
+		Value:    value,
+		Path:     "/",
+		MaxAge:   maxAge,
+		Secure:   true,
+		HttpOnly: true,
+		SameSite: http.SameSiteStrictMode,
+	}
 }
 
 // Ticket returns a value that a page can present to another master to get a cookie for the same session.
@@ -102,10 +110,14 @@ func (k Sessions) open(context, text string, lifetime time.Duration) (Session, e
 	if err != nil || json.Unmarshal(b, &s) != nil {
 		return Session{}, Ended("the session is not valid for this cluster", "sign in again")
 	}
-	now, at, until := k.Now(), time.Unix(s.At, 0), time.Unix(s.Until, 0).UTC()
+	now := k.Now()
+	at := time.Unix(s.At, 0)
+	until := time.Unix(s.Until, 0).UTC()
 	switch {
 	case at.After(now.Add(clockSlack)):
-		return Session{}, Ended("the session started "+topology.Roughly(at.Sub(now))+" in the future: a master's clock is wrong", ClockHint(now))
+		ahead := topology.Roughly(at.Sub(now))
+		return Session{}, Ended("the session started "+ahead+" in the future: a master's clock is wrong",
+			ClockHint(now))
 	case !now.Before(until):
 		return Session{}, Ended("the session expired "+topology.Roughly(now.Sub(until))+" ago", ClockHint(now))
 	case now.After(at.Add(lifetime)):
@@ -116,7 +128,8 @@ func (k Sessions) open(context, text string, lifetime time.Duration) (Session, e
 
 // ClockHint returns the hint for an expiry that may have been caused by a wrong clock.
 func ClockHint(now time.Time) string {
-	return "sign in again; this master's clock reads " + now.UTC().Format("2006-01-02 15:04 UTC") + ": if that is wrong, run `timedatectl` on the master"
+	return "sign in again; this master's clock reads " + now.UTC().Format("2006-01-02 15:04 UTC") + ": " +
+		"if that is wrong, run `timedatectl` on the master"
 }
 
 // Ended returns the error for a session that is no longer valid. On page load, the console shows only messages that

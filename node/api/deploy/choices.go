@@ -60,7 +60,8 @@ func (c Choices) checkPaths(writable []compose.Writable) error {
 	for _, name := range slices.Concat(c.Paths.Overwrite, c.Paths.Keep, c.Paths.Remove) {
 		overlaps := func(w compose.Writable) bool { return len(inside(w, name)) > 0 }
 		if name == "" || name != "." && !slices.ContainsFunc(writable, overlaps) {
-			return api.Invalidf("%q is not in a writable path that this copy of the project has", topology.Shorten(name)).
+			return api.Invalidf("%q is not in a writable path that this copy of the project has",
+				topology.Shorten(name)).
 				WithHint("name it relative to the project's directory, such as data/config.yaml")
 		}
 	}
@@ -83,7 +84,8 @@ func (d *Deliveries) command() string { return cmp.Or(d.Command, "piccolo deploy
 
 func (d *Deliveries) chooseHint() string {
 	return "run `" + d.command() + "` with --keep-files to leave the node's version of these files, " +
-		"or with --overwrite-files to move it to an old copy; add =PATH to either flag to choose for one file or directory"
+		"or with --overwrite-files to move it to an old copy; " +
+		"add =PATH to either flag to choose for one file or directory"
 }
 
 func (d *Deliveries) conflict(files []string, restored bool) error {

@@ -80,15 +80,15 @@ func (r FilesRequest) check() error {
 
 // FilesComparison is what a deploy does with a writable path.
 type FilesComparison struct {
-	// Delivery is the value for the app's mounts of the path. New means that it has the project's files. Otherwise the app
-	// keeps its delivery, and Secret is its first contents.
+	// Delivery is the value for the app's mounts of the path. New means that it has the project's files. Otherwise the
+	// app keeps its delivery, and Secret is its first contents.
 	Delivery string `json:"delivery,omitempty"`
 	New      bool   `json:"new,omitempty"`
 	Secret   string `json:"secret,omitempty"`
 	// Prepare means that the nodes need a preparation before the deploy.
 	Prepare bool `json:"prepare,omitempty"`
-	// Changed has the files that change on a node. Conflicts has those that have changed there too, and Unknown those that
-	// differ although no record shows which side has changed.
+	// Changed has the files that change on a node. Conflicts has those that have changed there too, and Unknown those
+	// that differ although no record shows which side has changed.
 	Changed   tree.Tree `json:"changed,omitempty"`
 	Conflicts tree.Tree `json:"conflicts,omitempty"`
 	Unknown   tree.Tree `json:"unknown,omitempty"`
@@ -100,7 +100,8 @@ type FilesComparison struct {
 	Restored bool `json:"restored,omitempty"`
 	// Written means that a node's files are neither the delivered ones nor the project's. It is set only on request.
 	Written bool `json:"written,omitempty"`
-	// Others is set for a new app. It lists the services of other apps, also removed ones, that have a path of the same name.
+	// Others is set for a new app. It lists the services of other apps, also removed ones, that have a path of the same
+	// name.
 	Others map[string][]string `json:"others,omitempty"`
 	// Skipped is the reason why the files were not compared.
 	Skipped string `json:"skipped,omitempty"`
@@ -109,15 +110,26 @@ type FilesComparison struct {
 // CompareFiles compares the project's version of a writable path with its last delivery and with the nodes' files. It
 // changes nothing. A path that has changed requires the right to exec.
 var CompareFiles = op.Op[FilesRequest, FilesComparison]{
-	ID: "compareAppPath", Route: "POST /api/v1/apps/{app}/paths/{name}/comparison", Summary: "compare a project path with the nodes' files",
-	Needs: auth.AppsWrite, On: FilesRequest.resource, Flags: op.Long, Audit: op.Unaudited[FilesRequest], Check: FilesRequest.check,
+	ID:      "compareAppPath",
+	Route:   "POST /api/v1/apps/{app}/paths/{name}/comparison",
+	Summary: "compare a project path with the nodes' files",
+	Needs:   auth.AppsWrite,
+	On:      FilesRequest.resource,
+	Flags:   op.Long,
+	Audit:   op.Unaudited[FilesRequest],
+	Check:   FilesRequest.check,
 }
 
-// PrepareFiles stores changed files beside a writable path. Each node delivers them when it creates a container whose mount
-// names the delivery.
+// PrepareFiles stores changed files beside a writable path. Each node delivers them when it creates a container whose
+// mount names the delivery.
 var PrepareFiles = op.Op[FilesRequest, op.None]{
-	ID: "prepareAppPath", Route: "POST /api/v1/apps/{app}/paths/{name}/deliveries", Summary: "send the changes of a project path to its nodes",
-	Needs: auth.ContainersExec, On: FilesRequest.resource, Flags: op.Long, Check: FilesRequest.check,
+	ID:      "prepareAppPath",
+	Route:   "POST /api/v1/apps/{app}/paths/{name}/deliveries",
+	Summary: "send the changes of a project path to its nodes",
+	Needs:   auth.ContainersExec,
+	On:      FilesRequest.resource,
+	Flags:   op.Long,
+	Check:   FilesRequest.check,
 	Audit: func(r FilesRequest) (string, string) {
 		if len(r.Remove) > 0 {
 			return "remove files", r.App + "/" + r.Name
@@ -160,12 +172,14 @@ func DeliveriesOn(router *op.Router, p auth.Principal, choices Choices) *Deliver
 		Compare: func(ctx context.Context, r FilesRequest) (FilesComparison, error) {
 			return CompareFiles.Run(ctx, router, p, r)
 		},
-		Prepare: func(ctx context.Context, r FilesRequest) (op.None, error) { return PrepareFiles.Run(ctx, router, p, r) },
+		Prepare: func(ctx context.Context, r FilesRequest) (op.None, error) {
+			return PrepareFiles.Run(ctx, router, p, r)
+		},
 	}
 }
 
-// Plan compares the writable paths, and makes read name the deliveries. It changes nothing in the cluster, and fails on a
-// conflict.
+// Plan compares the writable paths, and makes read name the deliveries. It changes nothing in the cluster, and fails on
+// a conflict.
 func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
 	if err := d.checkPaths(read.Writable); err != nil {
 		return err
@@ -217,12 +231,14 @@ func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
 				d.Files = append(d.Files, path.Join(w.Source, name))
 			}
 		}
-		if r.Delivery = c.Delivery; c.Prepare || w.Imported && c.New {
-			d.pending = append(d.pending, pending{r, w, c.Changed})
+		r.Delivery = c.Delivery
+		if c.Prepare || (w.Imported && c.New) {
+			d.pending = append(d.pending, pending{FilesRequest: r, path: w, changed: c.Changed})
 		}
 	}
 	if len(unknown) > 0 {
-		d.Warnings = append(d.Warnings, fmt.Sprintf("the node's version of %s differs and stays, because Piccolo has no record of what it delivered: %s",
+		d.Warnings = append(d.Warnings, fmt.Sprintf("the node's version of %s differs and stays, "+
+			"because Piccolo has no record of what it delivered: %s",
 			strings.Join(unknown, ", "), d.chooseHint()))
 	}
 	if len(conflicts) > 0 {
@@ -230,9 +246,12 @@ func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
 	}
 	for _, other := range slices.Sorted(maps.Keys(alike)) {
 		if alike[other] == len(read.Writable) {
-			return api.Conflictf("the new app %s has the services and project paths of app %s, and would start without the data in %s",
+			return api.Conflictf("the new app %s has the services and project paths of app %s, "+
+				"and would start without the data in %s",
 				read.App.Name, other, workload.OwnPath(other, read.Writable[0].Name)).
-				WithHint("if you renamed the project's folder, deploy with `-p %s` or add `name: %[1]s` to the Compose file; for a separate app, use `-p %s`", other, read.App.Name)
+				WithHint("if you renamed the project's folder, "+
+					"deploy with `-p %s` or add `name: %[1]s` to the Compose file; for a separate app, use `-p %s`",
+					other, read.App.Name)
 		}
 	}
 	return nil

@@ -124,7 +124,8 @@ func (e *Edit) check(read compose.Result) error {
 // warnOfLeft reports the files that stay on a node although the project no longer has them. In a fetched project, those
 // are only the files that the user has deleted.
 func (d *Deliveries) warnOfLeft(w compose.Writable, left tree.Summary) {
-	what, paths := describe(w, left), []string{w.Source}
+	what := describe(w, left)
+	paths := []string{w.Source}
 	if len(w.Unfetched) > 0 {
 		paths = nil
 		chosen := d.request("", w).Choices()

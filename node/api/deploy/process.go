@@ -35,7 +35,8 @@ func Main(ctx context.Context, in io.Reader, out io.Writer) error {
 		case err := <-done:
 			return err
 		case <-tick.C:
-			if metrics.Read(samples); samples[0].Value.Uint64()-samples[1].Value.Uint64() > maxMemory {
+			metrics.Read(samples)
+			if samples[0].Value.Uint64()-samples[1].Value.Uint64() > maxMemory {
 				return errors.New("the files need too much memory")
 			}
 		}
@@ -69,7 +70,11 @@ func answer(ctx context.Context, from *json.Decoder, out io.Writer) error {
 	}
 	m := message{Result: &read}
 	if err = cmp.Or(lost, err, deployable(read)); err != nil {
-		forConsole := strings.NewReplacer(q.Upload.files()+"/", "", q.Upload.files(), "the upload", "specify one with -f", "choose the Compose file")
+		forConsole := strings.NewReplacer(
+			q.Upload.files()+"/", "",
+			q.Upload.files(), "the upload",
+			"specify one with -f", "choose the Compose file",
+		)
 		m = message{Error: forConsole.Replace(err.Error())}
 		m.Invalid, _ = errors.AsType[*compose.Error](err)
 	}
@@ -77,10 +82,17 @@ func answer(ctx context.Context, from *json.Decoder, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	// Map the remaining relative bind mounts to a directory on the node that is specific to the app and stable across deploys.
-	home, dir, files := path.Join(AppsDir, read.App.Name), inJSON(o.Dir), inJSON(q.Upload.files())
+	// Map the remaining relative bind mounts to a directory on the node that is specific to the app and stable across
+	// deploys.
+	home := path.Join(AppsDir, read.App.Name)
+	dir := inJSON(o.Dir)
+	files := inJSON(q.Upload.files())
 	_, err = strings.NewReplacer(
-		dir+"/", home+"/", dir+`"`, home+`"`, files+"/", home+"/.above/", files+`"`, home+`/.above"`, inJSON(string(q.Upload)), "",
+		dir+"/", home+"/",
+		dir+`"`, home+`"`,
+		files+"/", home+"/.above/",
+		files+`"`, home+`/.above"`,
+		inJSON(string(q.Upload)), "",
 	).WriteString(out, string(text)+"\n")
 	return err
 }
@@ -113,9 +125,11 @@ func (q question) options() compose.Options {
 func deployable(read compose.Result) error {
 	switch {
 	case read.App.Name == unnamed:
-		return errors.New("the app needs a name that contains a letter (a-z) or a digit: enter one here, or set name: in the file")
+		return errors.New("the app needs a name that contains a letter (a-z) or a digit: " +
+			"enter one here, or set name: in the file")
 	case len(read.Builds) > 0:
-		return fmt.Errorf("service %s needs an image build, which a master cannot do: run `piccolo deploy` on your machine, or specify an image", read.Builds[0].Service)
+		return fmt.Errorf("service %s needs an image build, which a master cannot do: "+
+			"run `piccolo deploy` on your machine, or specify an image", read.Builds[0].Service)
 	}
 	return nil
 }

@@ -19,8 +19,8 @@ type KeptProject struct {
 	Caller string `json:"caller"`
 }
 
-// GetProject returns the Compose files, env files and small text files of a revision. The files of secrets, private keys,
-// and mounted files that not everyone may read are listed without their content.
+// GetProject returns the Compose files, env files and small text files of a revision. The files of secrets, private
+// keys, and mounted files that not everyone may read are listed without their content.
 var GetProject = op.Op[api.AppConfigQuery, KeptProject]{
 	ID: "getAppProject", Route: "GET /api/v1/apps/{app}/project", Summary: "show an app's project files",
 	Needs: auth.ConfigsRead, On: func(q api.AppConfigQuery) auth.Resource { return auth.OfApp(q.App) },

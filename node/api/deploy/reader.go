@@ -71,7 +71,12 @@ type message struct {
 }
 
 // Read parses an upload into an app. home returns the node that a service with bind mounts is pinned to.
-func (r *Reader) Read(ctx context.Context, parts *multipart.Reader, request Request, home func(app, service string) (compose.Home, error)) (compose.Result, error) {
+func (r *Reader) Read(
+	ctx context.Context,
+	parts *multipart.Reader,
+	request Request,
+	home func(app, service string) (compose.Home, error),
+) (compose.Result, error) {
 	for _, name := range request.Files {
 		if err := checkPath(name); err != nil {
 			return compose.Result{}, err
@@ -81,7 +86,8 @@ func (r *Reader) Read(ctx context.Context, parts *multipart.Reader, request Requ
 	case r.turn <- struct{}{}:
 		defer func() { <-r.turn }()
 	case <-time.After(queueTimeout):
-		return compose.Result{}, api.Unavailablef("deploy: this master is busy with another upload").WithHint("try again in a moment")
+		return compose.Result{}, api.Unavailablef("deploy: this master is busy with another upload").
+			WithHint("try again in a moment")
 	case <-ctx.Done():
 		return compose.Result{}, ctx.Err()
 	}
@@ -109,11 +115,16 @@ func (r *Reader) Read(ctx context.Context, parts *multipart.Reader, request Requ
 	return read, err
 }
 
-func (r *Reader) ask(ctx context.Context, q question, home func(app, service string) (compose.Home, error)) (compose.Result, error) {
+func (r *Reader) ask(
+	ctx context.Context,
+	q question,
+	home func(app, service string) (compose.Home, error),
+) (compose.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTime)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, r.command[0], r.command[1:]...)
-	cmd.Dir, cmd.Env = q.Upload.files(), []string{}
+	cmd.Dir = q.Upload.files()
+	cmd.Env = []string{}
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
 	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
@@ -123,12 +134,17 @@ func (r *Reader) ask(ctx context.Context, q question, home func(app, service str
 		cancel()
 		_ = cmd.Wait() // a missing reply is reported below
 	}()
-	to, from := json.NewEncoder(in), json.NewDecoder(out)
+	to := json.NewEncoder(in)
+	from := json.NewDecoder(out)
 	for next := any(q); ; {
 		var m message
 		if to.Encode(next) != nil || from.Decode(&m) != nil {
-			return compose.Result{}, &api.Error{Kind: api.KindTooLarge, Message: "deploy: parsing the Compose files exceeded the master's memory or time limit",
-				Hint: "check for variables or includes that expand endlessly, or run `piccolo deploy` to parse the files on your machine"}
+			return compose.Result{}, &api.Error{
+				Kind:    api.KindTooLarge,
+				Message: "deploy: parsing the Compose files exceeded the master's memory or time limit",
+				Hint: "check for variables or includes that expand endlessly, " +
+					"or run `piccolo deploy` to parse the files on your machine",
+			}
 		}
 		switch {
 		case m.Error != "":

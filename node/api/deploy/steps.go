@@ -21,11 +21,13 @@ const maxAlike = 2
 func Notes(all []compose.Finding, rest string) []string {
 	var order []string
 	places := map[string][]string{}
-	keys, repeated := map[string]bool{}, map[string]bool{} // a key that occurs twice does not identify a finding
+	keys := map[string]bool{}
+	repeated := map[string]bool{} // a key that occurs twice does not identify a finding
 	for _, f := range all {
 		kind := f.Kind()
 		if !f.Minor {
-			repeated[kind], keys[kind+f.Key] = repeated[kind] || keys[kind+f.Key], true
+			repeated[kind] = repeated[kind] || keys[kind+f.Key]
+			keys[kind+f.Key] = true
 		}
 		switch {
 		case f.Minor:
@@ -80,7 +82,12 @@ type FileChange struct {
 
 // PutFiles calls put for each config and secret whose content comes from the Compose files. It returns the app, updated
 // with their names in the cluster, and the list of changes. Both are valid even on error.
-func PutFiles(ctx context.Context, put PutFile, app workload.App, files []compose.File) (workload.App, []FileChange, error) {
+func PutFiles(
+	ctx context.Context,
+	put PutFile,
+	app workload.App,
+	files []compose.File,
+) (workload.App, []FileChange, error) {
 	var changes []FileChange
 	for _, f := range files {
 		content := api.FileContent{Content: f.Content, Base: f.Base, Deleted: f.Deleted}
@@ -100,12 +107,19 @@ func PutFiles(ctx context.Context, put PutFile, app workload.App, files []compos
 }
 
 func fileChange(app workload.App, f compose.File, have api.FileChanged) FileChange {
-	c := FileChange{What: string(f.Kind) + " " + f.Name, Verb: "adds", Why: "for " + strings.Join(app.Uses(f.Kind, f.Name), ", ")}
-	c.Own = f.Own
-	if c.Shown = cmp.Or(f.Source, c.What); have.Version != "" {
-		c.Verb, c.Why = "changes", "new content "+c.Why
+	c := FileChange{
+		What: string(f.Kind) + " " + f.Name,
+		Verb: "adds",
+		Why:  "for " + strings.Join(app.Uses(f.Kind, f.Name), ", "),
 	}
-	if others := slices.DeleteFunc(slices.Clone(have.UsedBy), func(name string) bool { return name == app.Name }); len(others) > 0 {
+	c.Own = f.Own
+	c.Shown = cmp.Or(f.Source, c.What)
+	if have.Version != "" {
+		c.Verb = "changes"
+		c.Why = "new content " + c.Why
+	}
+	isThisApp := func(name string) bool { return name == app.Name }
+	if others := slices.DeleteFunc(slices.Clone(have.UsedBy), isThisApp); len(others) > 0 {
 		c.Why += "; also used by app " + strings.Join(others, ", ")
 	}
 	return c
@@ -114,7 +128,11 @@ func fileChange(app workload.App, f compose.File, have api.FileChanged) FileChan
 // Home returns the node that a service with bind mounts is pinned to. An existing service keeps its pin, or the lack of
 // one, and the paths of its data, no matter where it is deployed from. A new service is
 // pinned to self, the node where the files are read, if any.
-func Home(revisions []workload.App, service, self string, find func(ref string) (topology.Node, error)) (compose.Home, error) {
+func Home(
+	revisions []workload.App,
+	service, self string,
+	find func(ref string) (topology.Node, error),
+) (compose.Home, error) {
 	for _, r := range revisions {
 		s := r.Service(service)
 		if s == nil {
@@ -142,7 +160,8 @@ func Home(revisions []workload.App, service, self string, find func(ref string) 
 
 // LooseNote returns the note for an image listed in Deployment.Loose.
 func LooseNote(image string) string {
-	return "image " + image + " is not pinned because the lookup in its registry failed, so nodes may run different versions: " +
+	return "image " + image + " is not pinned because the lookup in its registry failed, " +
+		"so nodes may run different versions: " +
 		"run `piccolo events` for details, or `piccolo deploy --pull always` to retry"
 }
 

@@ -48,9 +48,14 @@ func (u upload) save(parts *multipart.Reader) error {
 		case err != nil:
 			return api.Invalidf("deploy: cannot read the upload: %w", err)
 		case n == MaxFiles:
-			return &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("deploy: the upload has more than %d files", MaxFiles), Hint: TooLargeHint}
+			return &api.Error{
+				Kind:    api.KindTooLarge,
+				Message: fmt.Sprintf("deploy: the upload has more than %d files", MaxFiles),
+				Hint:    TooLargeHint,
+			}
 		}
-		name, path := part.FormName(), u.variables()
+		name := part.FormName()
+		path := u.variables()
 		if name != envField {
 			if err := checkPath(name); err != nil {
 				return err
@@ -59,7 +64,8 @@ func (u upload) save(parts *multipart.Reader) error {
 		}
 		switch err := saveFile(path, part); {
 		case errors.Is(err, fs.ErrExist), errors.Is(err, syscall.ENOTDIR):
-			return api.Invalidf("deploy: the upload contains %q twice, or as both a file and a folder", topology.Shorten(name))
+			return api.Invalidf("deploy: the upload contains %q twice, or as both a file and a folder",
+				topology.Shorten(name))
 		case errors.As(err, new(*fs.PathError)):
 			return api.Unavailablef("deploy: the master cannot store the upload: %w", err)
 		case err != nil:
@@ -72,8 +78,10 @@ func (u upload) save(parts *multipart.Reader) error {
 const TooLargeHint = "choose only the Compose file and the files it references, or use `piccolo deploy`"
 
 func checkPath(name string) error {
-	if !fs.ValidPath(name) || name == "." || len(name) > MaxPath || strings.Count(name, "/") >= maxDepth || strings.ContainsRune(name, 0) {
-		return api.Invalidf("deploy: %q is not a valid path in the upload", topology.Shorten(name)).WithHint("use a path relative to the uploaded folder, such as conf/app.env")
+	tooLong := len(name) > MaxPath || strings.Count(name, "/") >= maxDepth
+	if !fs.ValidPath(name) || name == "." || tooLong || strings.ContainsRune(name, 0) {
+		return api.Invalidf("deploy: %q is not a valid path in the upload", topology.Shorten(name)).
+			WithHint("use a path relative to the uploaded folder, such as conf/app.env")
 	}
 	return nil
 }
@@ -87,7 +95,8 @@ func saveFile(path string, content io.Reader) error {
 		return err
 	}
 	// A config inherits the mode of its file. Browsers do not send the mode, so guess it.
-	buffered, mode := bufio.NewReader(content), fs.FileMode(0o644)
+	buffered := bufio.NewReader(content)
+	mode := fs.FileMode(0o644)
 	head, err := buffered.Peek(2)
 	if string(head) == "#!" {
 		mode = 0o755

@@ -278,7 +278,8 @@ func (h *Hub) missed(kinds []string, lastID string) []Change {
 	p, err := parseID(lastID)
 	behind := h.seq - p.seq
 	if err == nil && p.epoch == h.epoch && p.seq <= h.seq && behind <= uint64(h.changes.len()) {
-		out := slices.DeleteFunc(h.changes.last(int(behind)), func(c Change) bool { return !slices.Contains(kinds, c.Kind) })
+		unwanted := func(c Change) bool { return !slices.Contains(kinds, c.Kind) }
+		out := slices.DeleteFunc(h.changes.last(int(behind)), unwanted)
 		return append(out, synced)
 	}
 	out := []Change{{Type: TypeReset}}

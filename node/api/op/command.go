@@ -16,12 +16,12 @@ import (
 //	Labels map[string]string `help:"label as {KEY=VALUE}" flag:"label"`      // --label KEY=VALUE, repeatable
 //	Site   *string           `help:"{SITE} of the node"`                     // nil unless --site is given
 //
-// A flag may also be a string, bool, int or []string. Its default name is the field's name in lower case. The tag `short`
-// adds a one-letter name, and `unset` says in the help what omitting the flag means. The last argument may be a
+// A flag may also be a string, bool, int or []string. Its default name is the field's name in lower case. The tag
+// `short` adds a one-letter name, and `unset` says in the help what omitting the flag means. The last argument may be a
 // map[string]*string, which takes labels to set (KEY=VALUE) and to remove (KEY-).
 type Command struct {
-	// Path is the command without "piccolo", such as "alert unsilence". A parent must be declared before its subcommands.
-	// The names ls and rm get the aliases list and remove.
+	// Path is the command without "piccolo", such as "alert unsilence". A parent must be declared before its
+	// subcommands. The names ls and rm get the aliases list and remove.
 	Path string
 	// Args names the arguments, such as "APP [REVISION]". The shell completes NODE, APP and FILE.
 	Args string

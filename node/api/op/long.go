@@ -83,9 +83,11 @@ func (n Bytes) String() string {
 	if n < 1024 {
 		return fmt.Sprintf("%d bytes", n)
 	}
-	value, prefixes := float64(n)/1024, "KMGTPE"
+	value := float64(n) / 1024
+	prefixes := "KMGTPE"
 	for value >= 1023.95 { // would be rounded to 1024.0
-		value, prefixes = value/1024, prefixes[1:]
+		value /= 1024
+		prefixes = prefixes[1:]
 	}
 	return fmt.Sprintf("%.1f %ciB", value, prefixes[0])
 }

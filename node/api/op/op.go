@@ -62,10 +62,12 @@ const (
 	NoWait
 	// OwnNode also admits callers that have the permission only for their own node. The handler must check the node.
 	OwnNode
-	// HandlerAudits records only refusals, also of dry runs. Once the request is admitted, the handler writes the audit entry.
+	// HandlerAudits records only refusals, also of dry runs. Once the request is admitted, the handler writes the audit
+	// entry.
 	HandlerAudits
-	// Long operations have no timeout, and are canceled if the caller disconnects. They may upload or download a stream,
-	// and may call Report. A stream that stalls is canceled, unless the operation has both, which makes it a tunnel.
+	// Long operations have no timeout, and are canceled if the caller disconnects. They may upload or download a
+	// stream, and may call Report. A stream that stalls is canceled, unless the operation has both, which makes it a
+	// tunnel.
 	Long
 )
 
@@ -92,8 +94,20 @@ type Spec struct {
 // Spec returns the non-generic form of o.
 func (o *Op[In, Out]) Spec() *Spec {
 	return &Spec{
-		o.ID, o.Route, o.Summary, o.Needs, o.AuditAs, o.ServedBy, o.Flags, reflect.TypeFor[In](), reflect.TypeFor[Out](),
-		o.On, o.Audit, o.Check, o.Created, o.Repeatable, nil,
+		ID:         o.ID,
+		Route:      o.Route,
+		Summary:    o.Summary,
+		Needs:      o.Needs,
+		AuditAs:    o.AuditAs,
+		ServedBy:   o.ServedBy,
+		Flags:      o.Flags,
+		In:         reflect.TypeFor[In](),
+		Out:        reflect.TypeFor[Out](),
+		on:         o.On,
+		audit:      o.Audit,
+		check:      o.Check,
+		created:    o.Created,
+		repeatable: o.Repeatable,
 	}
 }
 
@@ -210,7 +224,8 @@ func (r *Router) Run(ctx context.Context, id string, p auth.Principal, in any) (
 	}
 	if isSet(s.audit) && (s.Is(HandlerAudits) || !s.dryRun(in)) {
 		entry := call(s.audit, in)
-		a.Operation, a.Subject = entry[0].String(), entry[1].String()
+		a.Operation = entry[0].String()
+		a.Subject = entry[1].String()
 	}
 	err = r.Gate(ctx, p, a, func(ctx context.Context) error {
 		if s.do == nil {

@@ -66,7 +66,8 @@ func (s *Spec) Params() (params []Param) {
 
 // Encode returns the path, with its query, and the body of the HTTP request for in. The body is nil if there is none.
 func (s *Spec) Encode(in any) (path string, body any) {
-	path, query := s.Path(), url.Values{}
+	path = s.Path()
+	query := url.Values{}
 	for _, p := range s.Params() {
 		switch v := p.Of(reflect.ValueOf(in)); {
 		case p.In == InPath:

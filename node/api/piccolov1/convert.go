@@ -19,15 +19,32 @@ import (
 // FromRegistration converts r to its wire form.
 func FromRegistration(r workload.Registration) *NodeRegistrationRequest {
 	x := &NodeRegistrationRequest{
-		NodeId: r.NodeID, Hostname: r.Hostname, IpAddress: r.IP, Role: string(r.Role),
+		NodeId:      r.NodeID,
+		Hostname:    r.Hostname,
+		IpAddress:   r.IP,
+		Role:        string(r.Role),
 		Resources:   fromResources(r.Resources),
 		Credentials: &Credentials{Token: r.Token, Csr: r.CSR, Proof: r.Proof},
-		Name:        r.Name, Platform: fromPlatform(r.Platform), Labels: r.Labels, Version: r.Version,
-		MachineId: r.MachineID, GossipPort: count(r.GossipPort), ApiPort: count(r.APIPort), Time: fromTime(r.Time), Epoch: FromEpoch(r.Epoch), Format: count(r.Format),
-		Serial: r.Hardware.Serial, Macs: r.Hardware.MACs,
+		Name:        r.Name,
+		Platform:    fromPlatform(r.Platform),
+		Labels:      r.Labels,
+		Version:     r.Version,
+		MachineId:   r.MachineID,
+		GossipPort:  count(r.GossipPort),
+		ApiPort:     count(r.APIPort),
+		Time:        fromTime(r.Time),
+		Epoch:       FromEpoch(r.Epoch),
+		Format:      count(r.Format),
+		Serial:      r.Hardware.Serial,
+		Macs:        r.Hardware.MACs,
 	}
 	for _, f := range r.Readiness {
-		x.Readiness = append(x.Readiness, &Finding{Check: f.Check, Severity: string(f.Severity), Found: f.Found, Mend: f.Mend})
+		x.Readiness = append(x.Readiness, &Finding{
+			Check:    f.Check,
+			Severity: string(f.Severity),
+			Found:    f.Found,
+			Mend:     f.Mend,
+		})
 	}
 	return x
 }
@@ -43,14 +60,33 @@ func (x *NodeRegistrationRequest) Registration() (workload.Registration, error) 
 		return workload.Registration{}, err
 	}
 	r := workload.Registration{
-		NodeID: x.GetNodeId(), Name: x.GetName(), Hostname: x.GetHostname(), IP: x.GetIpAddress(),
-		Role: topology.Role(x.GetRole()), Token: x.GetCredentials().GetToken(), CSR: x.GetCredentials().GetCsr(), Proof: x.GetCredentials().GetProof(),
-		Resources: x.GetResources().resources(), Platform: x.GetPlatform().platform(), Labels: x.GetLabels(),
-		Version: x.GetVersion(), MachineID: x.GetMachineId(), GossipPort: gossip, APIPort: api, Time: toTime(x.GetTime()), Epoch: x.GetEpoch().ToEpoch(),
-		Format: int(x.GetFormat()), Hardware: topology.Hardware{Serial: x.GetSerial(), MACs: x.GetMacs()},
+		NodeID:     x.GetNodeId(),
+		Name:       x.GetName(),
+		Hostname:   x.GetHostname(),
+		IP:         x.GetIpAddress(),
+		Role:       topology.Role(x.GetRole()),
+		Token:      x.GetCredentials().GetToken(),
+		CSR:        x.GetCredentials().GetCsr(),
+		Proof:      x.GetCredentials().GetProof(),
+		Resources:  x.GetResources().resources(),
+		Platform:   x.GetPlatform().platform(),
+		Labels:     x.GetLabels(),
+		Version:    x.GetVersion(),
+		MachineID:  x.GetMachineId(),
+		GossipPort: gossip,
+		APIPort:    api,
+		Time:       toTime(x.GetTime()),
+		Epoch:      x.GetEpoch().ToEpoch(),
+		Format:     int(x.GetFormat()),
+		Hardware:   topology.Hardware{Serial: x.GetSerial(), MACs: x.GetMacs()},
 	}
 	for _, f := range x.GetReadiness() {
-		r.Readiness = append(r.Readiness, workload.Finding{Check: f.GetCheck(), Severity: workload.Severity(f.GetSeverity()), Found: f.GetFound(), Mend: f.GetMend()})
+		r.Readiness = append(r.Readiness, workload.Finding{
+			Check:    f.GetCheck(),
+			Severity: workload.Severity(f.GetSeverity()),
+			Found:    f.GetFound(),
+			Mend:     f.GetMend(),
+		})
 	}
 	return r, nil
 }
@@ -65,7 +101,9 @@ func FromAdmission(a workload.Admission) *NodeRegistrationResponse {
 		x.Message = "waiting for an administrator's approval"
 		return x
 	}
-	x.Keyring, x.View, x.Plan = &Keyring{Keys: a.Keyring.Keys}, FromView(a.View), FromPlan(a.Plan)
+	x.Keyring = &Keyring{Keys: a.Keyring.Keys}
+	x.View = FromView(a.View)
+	x.Plan = FromPlan(a.Plan)
 	return x
 }
 
@@ -84,11 +122,14 @@ func (x *NodeRegistrationResponse) Admission() (workload.Admission, error) {
 func FromReport(r workload.Report) *StatusReport {
 	x := &StatusReport{
 		NodeId: r.Node, Status: "ok", Sequence: r.Sequence, At: fromTime(r.At), Complete: r.Complete,
-		Resources: fromResources(r.Resources), Platform: fromPlatform(r.Platform), Version: r.Version, PodmanVersion: r.PodmanVersion, Format: count(r.Format),
+		Resources: fromResources(r.Resources), Platform: fromPlatform(r.Platform), Version: r.Version,
+		PodmanVersion: r.PodmanVersion, Format: count(r.Format),
 		// Metrics is for clients of the published contract. It holds only values that rarely change; heartbeats carry
 		// live usage.
 		Metrics: map[string]string{
-			"cpu_cores": strconv.Itoa(r.Resources.CPU), "memory_mb": strconv.Itoa(r.Resources.Memory), "disk_gb": strconv.Itoa(r.Resources.Disk),
+			"cpu_cores":  strconv.Itoa(r.Resources.CPU),
+			"memory_mb":  strconv.Itoa(r.Resources.Memory),
+			"disk_gb":    strconv.Itoa(r.Resources.Disk),
 			"containers": strconv.Itoa(len(r.Containers)),
 		},
 	}
@@ -102,13 +143,28 @@ func FromReport(r workload.Report) *StatusReport {
 		x.Containers = append(x.Containers, fromContainer(c))
 	}
 	for _, a := range r.Alerts {
-		x.Alerts = append(x.Alerts, &AlertInfo{Id: a.ID, Kind: a.Kind, Severity: string(a.Severity), Message: a.Message, Hint: a.Hint, RaisedAt: fromTime(a.RaisedAt)})
+		x.Alerts = append(x.Alerts, &AlertInfo{
+			Id:       a.ID,
+			Kind:     a.Kind,
+			Severity: string(a.Severity),
+			Message:  a.Message,
+			Hint:     a.Hint,
+			RaisedAt: fromTime(a.RaisedAt),
+		})
 	}
 	for _, i := range r.Instances {
 		x.Instances = append(x.Instances, fromInstance(i))
 	}
-	x.Devices, x.Volumes, x.Networks, x.Subnets, x.Key, x.TunnelKey = r.Devices, r.Volumes, r.Networks, r.Subnets, r.Key, r.TunnelKey
-	x.Lans, x.Addresses, x.Slot, x.Shares = r.LANs, r.Addresses, uint32(r.Slot), r.Shares
+	x.Devices = r.Devices
+	x.Volumes = r.Volumes
+	x.Networks = r.Networks
+	x.Subnets = r.Subnets
+	x.Key = r.Key
+	x.TunnelKey = r.TunnelKey
+	x.Lans = r.LANs
+	x.Addresses = r.Addresses
+	x.Slot = uint32(r.Slot)
+	x.Shares = r.Shares
 	x.Features = convertValues[[]byte](r.Features)
 	if u := r.Upgrade; u != nil {
 		x.Upgrade = &UpgradeProgress{Id: u.ID, State: string(u.State), Message: u.Message}
@@ -120,9 +176,16 @@ func FromReport(r workload.Report) *StatusReport {
 // condition means that the node is not ready.
 func (x *StatusReport) Report() (workload.Report, error) {
 	r := workload.Report{
-		Node: x.GetNodeId(), Sequence: x.GetSequence(), At: toTime(x.GetAt()), Complete: x.GetComplete(),
-		Resources: x.GetResources().resources(), Platform: x.GetPlatform().platform(),
-		Version: x.GetVersion(), PodmanVersion: x.GetPodmanVersion(), Format: int(x.GetFormat()), Conditions: topology.Reasons{},
+		Node:          x.GetNodeId(),
+		Sequence:      x.GetSequence(),
+		At:            toTime(x.GetAt()),
+		Complete:      x.GetComplete(),
+		Resources:     x.GetResources().resources(),
+		Platform:      x.GetPlatform().platform(),
+		Version:       x.GetVersion(),
+		PodmanVersion: x.GetPodmanVersion(),
+		Format:        int(x.GetFormat()),
+		Conditions:    topology.Reasons{},
 	}
 	for _, s := range x.GetConditions() {
 		c, err := topology.ParseReason(s)
@@ -147,11 +210,23 @@ func (x *StatusReport) Report() (workload.Report, error) {
 	for _, i := range x.GetInstances() {
 		r.Instances = append(r.Instances, i.status())
 	}
-	r.Devices, r.Volumes, r.Networks, r.Subnets, r.Key, r.TunnelKey = x.GetDevices(), x.GetVolumes(), x.GetNetworks(), x.GetSubnets(), x.GetKey(), x.GetTunnelKey()
-	r.LANs, r.Addresses, r.Slot, r.Shares = x.GetLans(), x.GetAddresses(), int(x.GetSlot()), x.GetShares()
+	r.Devices = x.GetDevices()
+	r.Volumes = x.GetVolumes()
+	r.Networks = x.GetNetworks()
+	r.Subnets = x.GetSubnets()
+	r.Key = x.GetKey()
+	r.TunnelKey = x.GetTunnelKey()
+	r.LANs = x.GetLans()
+	r.Addresses = x.GetAddresses()
+	r.Slot = int(x.GetSlot())
+	r.Shares = x.GetShares()
 	r.Features = convertValues[json.RawMessage](x.GetFeatures())
 	if u := x.GetUpgrade(); u != nil {
-		r.Upgrade = &workload.UpgradeProgress{ID: u.GetId(), State: workload.StepState(u.GetState()), Message: u.GetMessage()}
+		r.Upgrade = &workload.UpgradeProgress{
+			ID:      u.GetId(),
+			State:   workload.StepState(u.GetState()),
+			Message: u.GetMessage(),
+		}
 	}
 	return r, nil
 }
@@ -163,16 +238,30 @@ func fromContainer(c workload.Container) *ContainerStatus {
 		FinishedAt: fromTimePtr(c.FinishedAt), Labels: c.Labels,
 	}
 	for _, p := range c.Ports {
-		x.Ports = append(x.Ports, &Port{HostIp: p.HostIP, HostPort: count(p.HostPort), ContainerPort: count(p.ContainerPort), Protocol: p.Protocol})
+		x.Ports = append(x.Ports, &Port{
+			HostIp:        p.HostIP,
+			HostPort:      count(p.HostPort),
+			ContainerPort: count(p.ContainerPort),
+			Protocol:      p.Protocol,
+		})
 	}
 	return x
 }
 
 func (x *ContainerStatus) container() (workload.Container, error) {
 	c := workload.Container{
-		ID: x.GetId(), Name: x.GetName(), Image: x.GetImage(), State: x.GetState(), Health: x.GetHealth(),
-		ExitCode: int(x.GetExitCode()), Restarts: int(x.GetRestarts()), CreatedAt: toTime(x.GetCreatedAt()),
-		StartedAt: toTimePtr(x.GetStartedAt()), FinishedAt: toTimePtr(x.GetFinishedAt()), Labels: x.GetLabels(), Ports: []workload.Port{},
+		ID:         x.GetId(),
+		Name:       x.GetName(),
+		Image:      x.GetImage(),
+		State:      x.GetState(),
+		Health:     x.GetHealth(),
+		ExitCode:   int(x.GetExitCode()),
+		Restarts:   int(x.GetRestarts()),
+		CreatedAt:  toTime(x.GetCreatedAt()),
+		StartedAt:  toTimePtr(x.GetStartedAt()),
+		FinishedAt: toTimePtr(x.GetFinishedAt()),
+		Labels:     x.GetLabels(),
+		Ports:      []workload.Port{},
 	}
 	for _, p := range x.GetPorts() {
 		host, err := port("host_port", p.GetHostPort())
@@ -183,7 +272,12 @@ func (x *ContainerStatus) container() (workload.Container, error) {
 		if err != nil {
 			return c, err
 		}
-		c.Ports = append(c.Ports, workload.Port{HostIP: p.GetHostIp(), HostPort: host, ContainerPort: inner, Protocol: p.GetProtocol()})
+		c.Ports = append(c.Ports, workload.Port{
+			HostIP:        p.GetHostIp(),
+			HostPort:      host,
+			ContainerPort: inner,
+			Protocol:      p.GetProtocol(),
+		})
 	}
 	return c, nil
 }
@@ -192,17 +286,41 @@ func (x *ContainerStatus) container() (workload.Container, error) {
 func FromView(v workload.View) *View {
 	x := &View{ClusterId: v.ClusterID, ClusterName: v.ClusterName, Revision: v.Revision, Epoch: FromEpoch(v.Epoch)}
 	if c := v.Config; c != (topology.Config{}) {
-		x.Config = &ClusterConfig{HeartbeatInterval: durationpb.New(time.Duration(c.HeartbeatInterval)), LogLevel: c.LogLevel, Approval: string(c.Approval), Masters: count(c.Masters), ReplaceAfter: durationpb.New(time.Duration(c.ReplaceAfter)), AcmeDirectory: c.ACMEDirectory, LogStorage: c.LogStorage}
+		x.Config = &ClusterConfig{
+			HeartbeatInterval: durationpb.New(time.Duration(c.HeartbeatInterval)),
+			LogLevel:          c.LogLevel,
+			Approval:          string(c.Approval),
+			Masters:           count(c.Masters),
+			ReplaceAfter:      durationpb.New(time.Duration(c.ReplaceAfter)),
+			AcmeDirectory:     c.ACMEDirectory,
+			LogStorage:        c.LogStorage,
+		}
 		if c.Logs.To != "" {
 			x.Config.Logs, _ = json.Marshal(c.Logs) // cannot fail
 		}
 	}
 	for _, n := range v.Nodes {
-		i := &NodeInfo{Id: n.ID, Name: n.Name, Ip: n.IP, Role: string(n.Role), Status: string(n.Status),
-			Resources: fromResources(n.Resources), Labels: n.Labels, Version: n.Version, Platform: fromPlatform(n.Platform),
-			GossipPort: count(n.GossipPort), ApiPort: count(n.APIPort), CreatedAt: fromTime(n.CreatedAt),
-			StatusSince: fromTime(n.StatusSince), LastHeartbeat: fromTimePtr(n.LastHeartbeat),
-			Seat: string(n.Seat), LostSince: fromTimePtr(n.LostSince), RoleReason: n.RoleReason, Format: count(n.Format), TunnelIp: n.TunnelIP}
+		i := &NodeInfo{
+			Id:            n.ID,
+			Name:          n.Name,
+			Ip:            n.IP,
+			Role:          string(n.Role),
+			Status:        string(n.Status),
+			Resources:     fromResources(n.Resources),
+			Labels:        n.Labels,
+			Version:       n.Version,
+			Platform:      fromPlatform(n.Platform),
+			GossipPort:    count(n.GossipPort),
+			ApiPort:       count(n.APIPort),
+			CreatedAt:     fromTime(n.CreatedAt),
+			StatusSince:   fromTime(n.StatusSince),
+			LastHeartbeat: fromTimePtr(n.LastHeartbeat),
+			Seat:          string(n.Seat),
+			LostSince:     fromTimePtr(n.LostSince),
+			RoleReason:    n.RoleReason,
+			Format:        count(n.Format),
+			TunnelIp:      n.TunnelIP,
+		}
 		for _, r := range n.Reasons {
 			i.Reasons = append(i.Reasons, string(r))
 		}
@@ -213,19 +331,47 @@ func FromView(v workload.View) *View {
 
 // ToView converts x from its wire form, ignoring fields added by newer masters.
 func (x *View) ToView() workload.View {
-	v := workload.View{ClusterID: x.GetClusterId(), ClusterName: x.GetClusterName(), Revision: x.GetRevision(), Epoch: x.GetEpoch().ToEpoch()}
+	v := workload.View{
+		ClusterID:   x.GetClusterId(),
+		ClusterName: x.GetClusterName(),
+		Revision:    x.GetRevision(),
+		Epoch:       x.GetEpoch().ToEpoch(),
+	}
 	if c := x.GetConfig(); c != nil {
-		v.Config = topology.Config{HeartbeatInterval: topology.Duration(c.GetHeartbeatInterval().AsDuration()), LogLevel: c.GetLogLevel(), Approval: topology.Approval(c.GetApproval()),
-			Masters: int(c.GetMasters()), ReplaceAfter: topology.Duration(c.GetReplaceAfter().AsDuration()), ACMEDirectory: c.GetAcmeDirectory(), LogStorage: c.GetLogStorage()}
+		v.Config = topology.Config{
+			HeartbeatInterval: topology.Duration(c.GetHeartbeatInterval().AsDuration()),
+			LogLevel:          c.GetLogLevel(),
+			Approval:          topology.Approval(c.GetApproval()),
+			Masters:           int(c.GetMasters()),
+			ReplaceAfter:      topology.Duration(c.GetReplaceAfter().AsDuration()),
+			ACMEDirectory:     c.GetAcmeDirectory(),
+			LogStorage:        c.GetLogStorage(),
+		}
 		_ = json.Unmarshal(c.GetLogs(), &v.Config.Logs) // on error there is no log target
 	}
 	for _, i := range x.GetNodes() {
-		n := topology.Node{ID: i.GetId(), Name: i.GetName(), IP: i.GetIp(), Role: topology.Role(i.GetRole()),
-			Status: topology.NodeStatus(i.GetStatus()), Reasons: topology.Reasons{}, Resources: i.GetResources().resources(),
-			Labels: i.GetLabels(), Version: i.GetVersion(), Platform: i.GetPlatform().platform(),
-			GossipPort: int(i.GetGossipPort()), APIPort: int(i.GetApiPort()), CreatedAt: toTime(i.GetCreatedAt()),
-			StatusSince: toTime(i.GetStatusSince()), LastHeartbeat: toTimePtr(i.GetLastHeartbeat()),
-			Seat: topology.Seat(i.GetSeat()), LostSince: toTimePtr(i.GetLostSince()), RoleReason: i.GetRoleReason(), Format: int(i.GetFormat()), TunnelIP: i.GetTunnelIp()}
+		n := topology.Node{
+			ID:            i.GetId(),
+			Name:          i.GetName(),
+			IP:            i.GetIp(),
+			Role:          topology.Role(i.GetRole()),
+			Status:        topology.NodeStatus(i.GetStatus()),
+			Reasons:       topology.Reasons{},
+			Resources:     i.GetResources().resources(),
+			Labels:        i.GetLabels(),
+			Version:       i.GetVersion(),
+			Platform:      i.GetPlatform().platform(),
+			GossipPort:    int(i.GetGossipPort()),
+			APIPort:       int(i.GetApiPort()),
+			CreatedAt:     toTime(i.GetCreatedAt()),
+			StatusSince:   toTime(i.GetStatusSince()),
+			LastHeartbeat: toTimePtr(i.GetLastHeartbeat()),
+			Seat:          topology.Seat(i.GetSeat()),
+			LostSince:     toTimePtr(i.GetLostSince()),
+			RoleReason:    i.GetRoleReason(),
+			Format:        int(i.GetFormat()),
+			TunnelIP:      i.GetTunnelIp(),
+		}
 		if n.Labels == nil {
 			n.Labels = map[string]string{}
 		}
@@ -239,8 +385,19 @@ func (x *View) ToView() workload.View {
 
 // FromHello converts h to its wire form.
 func FromHello(h workload.Hello) *Hello {
-	return &Hello{NodeId: h.Node, Instance: h.Instance, MachineId: h.MachineID, IpAddress: h.IP, GossipPort: count(h.GossipPort),
-		ApiPort: count(h.APIPort), Version: h.Version, AppliedRevision: h.AppliedRevision, Time: fromTime(h.Time), Epoch: FromEpoch(h.Epoch), Format: count(h.Format)}
+	return &Hello{
+		NodeId:          h.Node,
+		Instance:        h.Instance,
+		MachineId:       h.MachineID,
+		IpAddress:       h.IP,
+		GossipPort:      count(h.GossipPort),
+		ApiPort:         count(h.APIPort),
+		Version:         h.Version,
+		AppliedRevision: h.AppliedRevision,
+		Time:            fromTime(h.Time),
+		Epoch:           FromEpoch(h.Epoch),
+		Format:          count(h.Format),
+	}
 }
 
 // ToHello converts the first message of a session from its wire form.
@@ -250,8 +407,19 @@ func (x *Hello) ToHello() (workload.Hello, error) {
 		return workload.Hello{}, err
 	}
 	api, err := port("api_port", x.GetApiPort())
-	return workload.Hello{Node: x.GetNodeId(), Instance: x.GetInstance(), MachineID: x.GetMachineId(), IP: x.GetIpAddress(),
-		GossipPort: gossip, APIPort: api, Version: x.GetVersion(), AppliedRevision: x.GetAppliedRevision(), Time: toTime(x.GetTime()), Epoch: x.GetEpoch().ToEpoch(), Format: int(x.GetFormat())}, err
+	return workload.Hello{
+		Node:            x.GetNodeId(),
+		Instance:        x.GetInstance(),
+		MachineID:       x.GetMachineId(),
+		IP:              x.GetIpAddress(),
+		GossipPort:      gossip,
+		APIPort:         api,
+		Version:         x.GetVersion(),
+		AppliedRevision: x.GetAppliedRevision(),
+		Time:            toTime(x.GetTime()),
+		Epoch:           x.GetEpoch().ToEpoch(),
+		Format:          int(x.GetFormat()),
+	}, err
 }
 
 // FromNotice converts n to its wire form.
@@ -270,7 +438,9 @@ func FromNotice(n workload.Notice) *MasterMessage {
 	case n.Hold != 0:
 		return &MasterMessage{Message: &MasterMessage_Hold{n.Hold}}
 	case n.Open != nil:
-		return &MasterMessage{Message: &MasterMessage_Open{&Open{Id: n.Open.ID, Request: FromStreamRequest(n.Open.Request)}}}
+		return &MasterMessage{
+			Message: &MasterMessage_Open{&Open{Id: n.Open.ID, Request: FromStreamRequest(n.Open.Request)}},
+		}
 	}
 	return &MasterMessage{Message: &MasterMessage_PlanRevision{n.PlanRevision}}
 }
@@ -318,7 +488,11 @@ func (x *AgentMessage) Answer() workload.Answer {
 	}
 	a := &workload.StatsAnswer{Query: s.GetQuery(), Error: s.GetError(), Stats: map[string]workload.ContainerStats{}}
 	for id, c := range s.GetStats() {
-		a.Stats[id] = workload.ContainerStats{CPUPercent: c.GetCpuPercent(), MemoryBytes: c.GetMemoryBytes(), MemoryLimit: c.GetMemoryLimit()}
+		a.Stats[id] = workload.ContainerStats{
+			CPUPercent:  c.GetCpuPercent(),
+			MemoryBytes: c.GetMemoryBytes(),
+			MemoryLimit: c.GetMemoryLimit(),
+		}
 	}
 	return workload.Answer{Stats: a}
 }
@@ -336,7 +510,13 @@ func fromPlatform(p topology.Platform) *Platform {
 }
 
 func (x *Platform) platform() topology.Platform {
-	return topology.Platform{OS: x.GetOs(), Arch: x.GetArch(), Variant: x.GetVariant(), Kernel: x.GetKernel(), Model: x.GetModel()}
+	return topology.Platform{
+		OS:      x.GetOs(),
+		Arch:    x.GetArch(),
+		Variant: x.GetVariant(),
+		Kernel:  x.GetKernel(),
+		Model:   x.GetModel(),
+	}
 }
 
 // count clamps n to the range of uint32.
@@ -384,12 +564,21 @@ func FromPlan(p workload.Plan) *Plan {
 	if p.Revision == 0 {
 		return nil
 	}
-	x := &Plan{Node: p.Node, Revision: p.Revision, Name: p.Name, Labels: p.Labels,
-		HeartbeatInterval: durationpb.New(time.Duration(p.HeartbeatInterval)), LogLevel: p.LogLevel, Role: string(p.Role), Supersedes: p.Supersedes}
+	x := &Plan{
+		Node:              p.Node,
+		Revision:          p.Revision,
+		Name:              p.Name,
+		Labels:            p.Labels,
+		HeartbeatInterval: durationpb.New(time.Duration(p.HeartbeatInterval)),
+		LogLevel:          p.LogLevel,
+		Role:              string(p.Role),
+		Supersedes:        p.Supersedes,
+	}
 	for _, i := range p.Instances {
 		x.Instances = append(x.Instances, optionalJSON(&i))
 	}
-	x.Network, x.Upgrade = optionalJSON(p.Network), optionalJSON(p.Upgrade)
+	x.Network = optionalJSON(p.Network)
+	x.Upgrade = optionalJSON(p.Upgrade)
 	x.Features = convertValues[[]byte](p.Features)
 	if len(p.Standby) > 0 {
 		x.Standby = optionalJSON(&p.Standby)
@@ -427,8 +616,16 @@ func (x *Plan) ToPlan() (workload.Plan, error) {
 	if x == nil {
 		return workload.Plan{}, nil
 	}
-	p := workload.Plan{Node: x.GetNode(), Revision: x.GetRevision(), Name: x.GetName(), Labels: x.GetLabels(),
-		HeartbeatInterval: topology.Duration(x.GetHeartbeatInterval().AsDuration()), LogLevel: x.GetLogLevel(), Role: topology.Role(x.GetRole()), Supersedes: x.GetSupersedes()}
+	p := workload.Plan{
+		Node:              x.GetNode(),
+		Revision:          x.GetRevision(),
+		Name:              x.GetName(),
+		Labels:            x.GetLabels(),
+		HeartbeatInterval: topology.Duration(x.GetHeartbeatInterval().AsDuration()),
+		LogLevel:          x.GetLogLevel(),
+		Role:              topology.Role(x.GetRole()),
+		Supersedes:        x.GetSupersedes(),
+	}
 	for n, b := range x.GetInstances() {
 		var i workload.Instance
 		if err := json.Unmarshal(b, &i); err != nil {
@@ -460,22 +657,59 @@ func (x *Plan) ToPlan() (workload.Plan, error) {
 
 func fromInstance(s workload.InstanceStatus) *InstanceStatus {
 	return &InstanceStatus{
-		Id: s.ID, App: s.App, Service: s.Service, Slot: s.Slot, Revision: int64(s.Revision), Image: s.Image, State: string(s.State),
-		Reason: s.Reason, Since: fromTime(s.Since), Container: s.Container, StartedAt: fromTimePtr(s.StartedAt),
-		ExitCode: int32(s.ExitCode), Restarts: count(s.Restarts), Failures: count(s.Failures), Log: s.Log,
-		Halted: s.Halted, StopMark: s.StopMark, Homes: s.Homes, HealthyWithin: fromDurationPtr(s.HealthyWithin), Completed: s.Completed,
-		NoVolumes: s.NoVolumes, Anonymous: s.Anonymous, ReasonCode: string(s.ReasonCode), ReasonMarks: string(s.ReasonMarks),
+		Id:            s.ID,
+		App:           s.App,
+		Service:       s.Service,
+		Slot:          s.Slot,
+		Revision:      int64(s.Revision),
+		Image:         s.Image,
+		State:         string(s.State),
+		Reason:        s.Reason,
+		Since:         fromTime(s.Since),
+		Container:     s.Container,
+		StartedAt:     fromTimePtr(s.StartedAt),
+		ExitCode:      int32(s.ExitCode),
+		Restarts:      count(s.Restarts),
+		Failures:      count(s.Failures),
+		Log:           s.Log,
+		Halted:        s.Halted,
+		StopMark:      s.StopMark,
+		Homes:         s.Homes,
+		HealthyWithin: fromDurationPtr(s.HealthyWithin),
+		Completed:     s.Completed,
+		NoVolumes:     s.NoVolumes,
+		Anonymous:     s.Anonymous,
+		ReasonCode:    string(s.ReasonCode),
+		ReasonMarks:   string(s.ReasonMarks),
 	}
 }
 
 func (x *InstanceStatus) status() workload.InstanceStatus {
 	return workload.InstanceStatus{
-		ID: x.GetId(), App: x.GetApp(), Service: x.GetService(), Slot: x.GetSlot(), Revision: int(x.GetRevision()), Image: x.GetImage(),
-		State: workload.InstanceState(x.GetState()), Reason: x.GetReason(), Since: toTime(x.GetSince()), Container: x.GetContainer(),
-		StartedAt: toTimePtr(x.GetStartedAt()), ExitCode: int(x.GetExitCode()), Restarts: int(x.GetRestarts()),
-		Failures: int(x.GetFailures()), Log: x.GetLog(), Halted: x.GetHalted(), StopMark: x.GetStopMark(), Homes: x.GetHomes(),
-		HealthyWithin: toDurationPtr(x.GetHealthyWithin()), Completed: x.GetCompleted(), NoVolumes: x.GetNoVolumes(), Anonymous: x.GetAnonymous(),
-		ReasonCode: workload.ReasonCode(x.GetReasonCode()), ReasonMarks: workload.Marks(x.GetReasonMarks()),
+		ID:            x.GetId(),
+		App:           x.GetApp(),
+		Service:       x.GetService(),
+		Slot:          x.GetSlot(),
+		Revision:      int(x.GetRevision()),
+		Image:         x.GetImage(),
+		State:         workload.InstanceState(x.GetState()),
+		Reason:        x.GetReason(),
+		Since:         toTime(x.GetSince()),
+		Container:     x.GetContainer(),
+		StartedAt:     toTimePtr(x.GetStartedAt()),
+		ExitCode:      int(x.GetExitCode()),
+		Restarts:      int(x.GetRestarts()),
+		Failures:      int(x.GetFailures()),
+		Log:           x.GetLog(),
+		Halted:        x.GetHalted(),
+		StopMark:      x.GetStopMark(),
+		Homes:         x.GetHomes(),
+		HealthyWithin: toDurationPtr(x.GetHealthyWithin()),
+		Completed:     x.GetCompleted(),
+		NoVolumes:     x.GetNoVolumes(),
+		Anonymous:     x.GetAnonymous(),
+		ReasonCode:    workload.ReasonCode(x.GetReasonCode()),
+		ReasonMarks:   workload.Marks(x.GetReasonMarks()),
 	}
 }
 
@@ -496,20 +730,49 @@ func toDurationPtr(x *durationpb.Duration) *topology.Duration {
 // FromHeartbeat converts h to its wire form.
 func FromHeartbeat(h workload.Heartbeat) *HeartbeatRequest {
 	u := h.Usage
-	return &HeartbeatRequest{NodeId: h.Node, Sequence: h.Sequence, AppliedRevision: h.AppliedRevision, ApplyError: h.ApplyError, Held: fromHeld(h.Held),
-		Usage: &Usage{At: fromTime(u.At), CpuPercent: u.CPUPercent, Load1: u.Load1, MemoryUsed: count(u.MemoryUsed),
-			MemoryAvailable: count(u.MemoryAvailable), DiskUsedPercent: u.DiskUsedPercent, Temperature: u.Temperature,
-			NetworkReceived: u.NetworkReceived, NetworkSent: u.NetworkSent, DeviceWritten: u.DeviceWritten,
-			FlashMbPerDay: u.FlashMBPerDay, UptimeSeconds: u.UptimeSeconds, MemoryOverhead: count(u.MemoryOverhead), OnCard: u.OnCard}}
+	return &HeartbeatRequest{
+		NodeId:          h.Node,
+		Sequence:        h.Sequence,
+		AppliedRevision: h.AppliedRevision,
+		ApplyError:      h.ApplyError,
+		Held:            fromHeld(h.Held),
+		Usage: &Usage{
+			At:              fromTime(u.At),
+			CpuPercent:      u.CPUPercent,
+			Load1:           u.Load1,
+			MemoryUsed:      count(u.MemoryUsed),
+			MemoryAvailable: count(u.MemoryAvailable),
+			DiskUsedPercent: u.DiskUsedPercent,
+			Temperature:     u.Temperature,
+			NetworkReceived: u.NetworkReceived,
+			NetworkSent:     u.NetworkSent,
+			DeviceWritten:   u.DeviceWritten,
+			FlashMbPerDay:   u.FlashMBPerDay,
+			UptimeSeconds:   u.UptimeSeconds,
+			MemoryOverhead:  count(u.MemoryOverhead),
+			OnCard:          u.OnCard,
+		},
+	}
 }
 
 // Heartbeat converts x from its wire form.
 func (x *HeartbeatRequest) Heartbeat() workload.Heartbeat {
 	u := x.GetUsage()
-	usage := topology.Usage{At: toTime(u.GetAt()), CPUPercent: u.GetCpuPercent(), Load1: u.GetLoad1(),
-		MemoryUsed: int(u.GetMemoryUsed()), MemoryAvailable: int(u.GetMemoryAvailable()), DiskUsedPercent: u.GetDiskUsedPercent(),
-		NetworkReceived: u.GetNetworkReceived(), NetworkSent: u.GetNetworkSent(), DeviceWritten: u.GetDeviceWritten(),
-		FlashMBPerDay: u.GetFlashMbPerDay(), UptimeSeconds: u.GetUptimeSeconds(), MemoryOverhead: int(u.GetMemoryOverhead()), OnCard: u.GetOnCard()}
+	usage := topology.Usage{
+		At:              toTime(u.GetAt()),
+		CPUPercent:      u.GetCpuPercent(),
+		Load1:           u.GetLoad1(),
+		MemoryUsed:      int(u.GetMemoryUsed()),
+		MemoryAvailable: int(u.GetMemoryAvailable()),
+		DiskUsedPercent: u.GetDiskUsedPercent(),
+		NetworkReceived: u.GetNetworkReceived(),
+		NetworkSent:     u.GetNetworkSent(),
+		DeviceWritten:   u.GetDeviceWritten(),
+		FlashMBPerDay:   u.GetFlashMbPerDay(),
+		UptimeSeconds:   u.GetUptimeSeconds(),
+		MemoryOverhead:  int(u.GetMemoryOverhead()),
+		OnCard:          u.GetOnCard(),
+	}
 	if u != nil {
 		usage.Temperature = u.Temperature
 	}
@@ -519,12 +782,24 @@ func (x *HeartbeatRequest) Heartbeat() workload.Heartbeat {
 
 // FromHeartbeatReply converts r to its wire form.
 func FromHeartbeatReply(r workload.HeartbeatReply) *HeartbeatResponse {
-	return &HeartbeatResponse{PlanRevision: r.PlanRevision, MasterTime: fromTime(r.MasterTime), Lease: durationpb.New(r.Lease), History: FromHistoryReply(r.History), NewestPlan: r.NewestPlan}
+	return &HeartbeatResponse{
+		PlanRevision: r.PlanRevision,
+		MasterTime:   fromTime(r.MasterTime),
+		Lease:        durationpb.New(r.Lease),
+		History:      FromHistoryReply(r.History),
+		NewestPlan:   r.NewestPlan,
+	}
 }
 
 // Reply converts x from its wire form.
 func (x *HeartbeatResponse) Reply() workload.HeartbeatReply {
-	return workload.HeartbeatReply{PlanRevision: x.GetPlanRevision(), MasterTime: toTime(x.GetMasterTime()), Lease: x.GetLease().AsDuration(), History: x.GetHistory().Reply(), NewestPlan: x.GetNewestPlan()}
+	return workload.HeartbeatReply{
+		PlanRevision: x.GetPlanRevision(),
+		MasterTime:   toTime(x.GetMasterTime()),
+		Lease:        x.GetLease().AsDuration(),
+		History:      x.GetHistory().Reply(),
+		NewestPlan:   x.GetNewestPlan(),
+	}
 }
 
 // FromHistory converts h to its wire form.
@@ -548,8 +823,16 @@ func (x *HistoryRequest) History() workload.History {
 	h := workload.History{Node: x.GetNodeId(), Log: x.GetLog(), Live: x.GetLive()}
 	for _, p := range x.GetEntries() {
 		e := workload.Past{
-			Sequence: p.GetSequence(), Boot: p.GetBoot(), Up: p.GetUp().AsDuration(), At: toTime(p.GetAt()), Trusted: p.GetTrusted(),
-			Kind: p.GetKind(), Severity: p.GetSeverity(), Topic: p.GetTopic(), Message: p.GetMessage(), Data: p.GetData(),
+			Sequence: p.GetSequence(),
+			Boot:     p.GetBoot(),
+			Up:       p.GetUp().AsDuration(),
+			At:       toTime(p.GetAt()),
+			Trusted:  p.GetTrusted(),
+			Kind:     p.GetKind(),
+			Severity: p.GetSeverity(),
+			Topic:    p.GetTopic(),
+			Message:  p.GetMessage(),
+			Data:     p.GetData(),
 		}
 		if g := p.GetGap(); g != nil {
 			e.Gap = &workload.PastGap{From: g.GetFrom(), To: g.GetTo(), Count: g.GetCount(), Why: g.GetWhy()}
@@ -581,7 +864,8 @@ func (x *HistoryResponse) Reply() workload.HistoryReply {
 func FromPresence(p workload.Presence) *Presence {
 	x := &Presence{NodeId: p.Node, Attached: p.Attached}
 	if p.Heard {
-		x.HeardAgo, x.Heartbeat = durationpb.New(p.HeardAgo), FromHeartbeat(p.Heartbeat)
+		x.HeardAgo = durationpb.New(p.HeardAgo)
+		x.Heartbeat = FromHeartbeat(p.Heartbeat)
 	}
 	return x
 }
@@ -590,7 +874,9 @@ func FromPresence(p workload.Presence) *Presence {
 func (x *Presence) ToPresence() workload.Presence {
 	p := workload.Presence{Node: x.GetNodeId(), Attached: x.GetAttached()}
 	if x.GetHeardAgo() != nil {
-		p.Heard, p.HeardAgo, p.Heartbeat = true, x.GetHeardAgo().AsDuration(), x.GetHeartbeat().Heartbeat()
+		p.Heard = true
+		p.HeardAgo = x.GetHeardAgo().AsDuration()
+		p.Heartbeat = x.GetHeartbeat().Heartbeat()
 	}
 	return p
 }
@@ -614,22 +900,50 @@ func FromEpoch(e workload.Epoch) *Epoch {
 	if e == (workload.Epoch{}) {
 		return nil
 	}
-	return &Epoch{Number: e.Number, Id: e.ID, Since: fromTime(e.Since), By: e.By, Reason: e.Reason, Gaps: string(e.Gaps)}
+	return &Epoch{
+		Number: e.Number,
+		Id:     e.ID,
+		Since:  fromTime(e.Since),
+		By:     e.By,
+		Reason: e.Reason,
+		Gaps:   string(e.Gaps),
+	}
 }
 
 // ToEpoch converts x from its wire form.
 func (x *Epoch) ToEpoch() workload.Epoch {
-	return workload.Epoch{Number: x.GetNumber(), ID: x.GetId(), Since: toTime(x.GetSince()), By: x.GetBy(), Reason: x.GetReason(), Gaps: workload.Gaps(x.GetGaps())}
+	return workload.Epoch{
+		Number: x.GetNumber(),
+		ID:     x.GetId(),
+		Since:  toTime(x.GetSince()),
+		By:     x.GetBy(),
+		Reason: x.GetReason(),
+		Gaps:   workload.Gaps(x.GetGaps()),
+	}
 }
 
 // FromStanding converts s to its wire form.
 func FromStanding(s workload.Standing) *Standing {
-	return &Standing{Epoch: FromEpoch(s.Epoch), Revision: s.Revision, Quorum: s.Quorum, Damaged: s.Damaged, Wall: fromTime(s.Wall), Sound: s.Sound}
+	return &Standing{
+		Epoch:    FromEpoch(s.Epoch),
+		Revision: s.Revision,
+		Quorum:   s.Quorum,
+		Damaged:  s.Damaged,
+		Wall:     fromTime(s.Wall),
+		Sound:    s.Sound,
+	}
 }
 
 // ToStanding converts x from its wire form.
 func (x *Standing) ToStanding() workload.Standing {
-	return workload.Standing{Epoch: x.GetEpoch().ToEpoch(), Revision: x.GetRevision(), Quorum: x.GetQuorum(), Damaged: x.GetDamaged(), Wall: toTime(x.GetWall()), Sound: x.GetSound()}
+	return workload.Standing{
+		Epoch:    x.GetEpoch().ToEpoch(),
+		Revision: x.GetRevision(),
+		Quorum:   x.GetQuorum(),
+		Damaged:  x.GetDamaged(),
+		Wall:     toTime(x.GetWall()),
+		Sound:    x.GetSound(),
+	}
 }
 
 // MaxPiece is the maximum size of the data in a BackupPiece, in bytes.
@@ -639,14 +953,26 @@ func fromHeld(h *workload.Held) *HeldBackup {
 	if h == nil {
 		return nil
 	}
-	return &HeldBackup{Revision: h.Revision, Epoch: h.Epoch, Time: fromTime(h.Time), Bytes: h.Bytes, Recipient: h.Recipient}
+	return &HeldBackup{
+		Revision:  h.Revision,
+		Epoch:     h.Epoch,
+		Time:      fromTime(h.Time),
+		Bytes:     h.Bytes,
+		Recipient: h.Recipient,
+	}
 }
 
 func (x *HeldBackup) toHeld() *workload.Held {
 	if x == nil {
 		return nil
 	}
-	return &workload.Held{Revision: x.GetRevision(), Epoch: x.GetEpoch(), Time: toTime(x.GetTime()), Bytes: x.GetBytes(), Recipient: x.GetRecipient()}
+	return &workload.Held{
+		Revision:  x.GetRevision(),
+		Epoch:     x.GetEpoch(),
+		Time:      toTime(x.GetTime()),
+		Bytes:     x.GetBytes(),
+		Recipient: x.GetRecipient(),
+	}
 }
 
 // FromStreamRequest converts r to its wire form.
@@ -654,18 +980,38 @@ func FromStreamRequest(r workload.StreamRequest) *StreamRequest {
 	switch {
 	case r.Logs != nil:
 		return &StreamRequest{Request: &StreamRequest_Logs{&LogRequest{
-			Container: r.Logs.Container, Follow: r.Logs.Follow, Tail: int64(r.Logs.Tail), Since: fromTime(r.Logs.Since), Until: fromTime(r.Logs.Until),
+			Container: r.Logs.Container,
+			Follow:    r.Logs.Follow,
+			Tail:      int64(r.Logs.Tail),
+			Since:     fromTime(r.Logs.Since),
+			Until:     fromTime(r.Logs.Until),
 		}}}
 	case r.Exec != nil:
 		return &StreamRequest{Request: &StreamRequest_Exec{&ExecRequest{
-			Container: r.Exec.Container, Command: r.Exec.Command, Env: r.Exec.Env, User: r.Exec.User, WorkDir: r.Exec.WorkDir,
-			Stdin: r.Exec.Stdin, Tty: r.Exec.TTY, Rows: uint32(r.Exec.Rows), Cols: uint32(r.Exec.Cols),
-			OneOff: r.Exec.OneOff, NoEntrypoint: r.Exec.NoEntrypoint,
+			Container:    r.Exec.Container,
+			Command:      r.Exec.Command,
+			Env:          r.Exec.Env,
+			User:         r.Exec.User,
+			WorkDir:      r.Exec.WorkDir,
+			Stdin:        r.Exec.Stdin,
+			Tty:          r.Exec.TTY,
+			Rows:         uint32(r.Exec.Rows),
+			Cols:         uint32(r.Exec.Cols),
+			OneOff:       r.Exec.OneOff,
+			NoEntrypoint: r.Exec.NoEntrypoint,
 		}}}
 	case r.Scrape != nil:
-		return &StreamRequest{Request: &StreamRequest_Scrape{&ScrapeRequest{Instance: r.Scrape.Instance, Port: count(r.Scrape.Endpoint.Port), Path: r.Scrape.Endpoint.Path}}}
+		return &StreamRequest{
+			Request: &StreamRequest_Scrape{&ScrapeRequest{
+				Instance: r.Scrape.Instance,
+				Port:     count(r.Scrape.Endpoint.Port),
+				Path:     r.Scrape.Endpoint.Path,
+			}},
+		}
 	case r.Feature != nil:
-		return &StreamRequest{Request: &StreamRequest_Feature{&FeatureRequest{Name: r.Feature.Name, Body: r.Feature.Body}}}
+		return &StreamRequest{
+			Request: &StreamRequest_Feature{&FeatureRequest{Name: r.Feature.Name, Body: r.Feature.Body}},
+		}
 	case r.Free != "":
 		return &StreamRequest{Request: &StreamRequest_Free{r.Free}}
 	}
@@ -678,20 +1024,39 @@ func (x *StreamRequest) ToStreamRequest() workload.StreamRequest {
 	case *StreamRequest_Logs:
 		l := m.Logs
 		return workload.StreamRequest{Logs: &workload.LogRequest{
-			Container: l.GetContainer(), Follow: l.GetFollow(), Tail: clampInt(l.GetTail()), Since: toTime(l.GetSince()), Until: toTime(l.GetUntil()),
+			Container: l.GetContainer(),
+			Follow:    l.GetFollow(),
+			Tail:      clampInt(l.GetTail()),
+			Since:     toTime(l.GetSince()),
+			Until:     toTime(l.GetUntil()),
 		}}
 	case *StreamRequest_Exec:
 		e := m.Exec
 		return workload.StreamRequest{Exec: &workload.ExecRequest{
-			Container: e.GetContainer(), Command: e.GetCommand(), Env: e.GetEnv(), User: e.GetUser(), WorkDir: e.GetWorkDir(),
-			Stdin: e.GetStdin(), TTY: e.GetTty(), Rows: side(e.GetRows()), Cols: side(e.GetCols()),
-			OneOff: e.GetOneOff(), NoEntrypoint: e.GetNoEntrypoint(),
+			Container:    e.GetContainer(),
+			Command:      e.GetCommand(),
+			Env:          e.GetEnv(),
+			User:         e.GetUser(),
+			WorkDir:      e.GetWorkDir(),
+			Stdin:        e.GetStdin(),
+			TTY:          e.GetTty(),
+			Rows:         side(e.GetRows()),
+			Cols:         side(e.GetCols()),
+			OneOff:       e.GetOneOff(),
+			NoEntrypoint: e.GetNoEntrypoint(),
 		}}
 	case *StreamRequest_Scrape:
 		s := m.Scrape
-		return workload.StreamRequest{Scrape: &workload.ScrapeRequest{Instance: s.GetInstance(), Endpoint: workload.MetricsEndpoint{Port: int(s.GetPort()), Path: s.GetPath()}}}
+		return workload.StreamRequest{
+			Scrape: &workload.ScrapeRequest{
+				Instance: s.GetInstance(),
+				Endpoint: workload.MetricsEndpoint{Port: int(s.GetPort()), Path: s.GetPath()},
+			},
+		}
 	case *StreamRequest_Feature:
-		return workload.StreamRequest{Feature: &workload.FeatureRequest{Name: m.Feature.GetName(), Body: m.Feature.GetBody()}}
+		return workload.StreamRequest{
+			Feature: &workload.FeatureRequest{Name: m.Feature.GetName(), Body: m.Feature.GetBody()},
+		}
 	case *StreamRequest_Free:
 		return workload.StreamRequest{Free: m.Free}
 	}
@@ -702,7 +1067,12 @@ func (x *StreamRequest) ToStreamRequest() workload.StreamRequest {
 func FromPiece(p workload.Piece) *StreamPiece {
 	x := &StreamPiece{Kind: uint32(p.Kind), Data: p.Data, Rows: uint32(p.Rows), Cols: uint32(p.Cols), Credit: p.Credit}
 	if p.Kind == workload.PieceEnd {
-		x.End = &StreamEnd{ExitCode: int32(clampInt(int64(p.End.ExitCode))), Fault: string(p.End.Fault), Message: p.End.Message, Hint: p.End.Hint}
+		x.End = &StreamEnd{
+			ExitCode: int32(clampInt(int64(p.End.ExitCode))),
+			Fault:    string(p.End.Fault),
+			Message:  p.End.Message,
+			Hint:     p.End.Hint,
+		}
 	}
 	return x
 }
@@ -712,9 +1082,20 @@ func (x *StreamPiece) ToPiece() workload.Piece {
 	if x.GetKind() > uint32(workload.PieceEnd) {
 		return workload.Piece{}
 	}
-	p := workload.Piece{Kind: workload.PieceKind(x.GetKind()), Data: x.GetData(), Rows: side(x.GetRows()), Cols: side(x.GetCols()), Credit: x.GetCredit()}
+	p := workload.Piece{
+		Kind:   workload.PieceKind(x.GetKind()),
+		Data:   x.GetData(),
+		Rows:   side(x.GetRows()),
+		Cols:   side(x.GetCols()),
+		Credit: x.GetCredit(),
+	}
 	if p.Kind == workload.PieceEnd {
-		p.End = workload.StreamEnd{ExitCode: int(x.GetEnd().GetExitCode()), Fault: workload.Fault(x.GetEnd().GetFault()), Message: x.GetEnd().GetMessage(), Hint: x.GetEnd().GetHint()}
+		p.End = workload.StreamEnd{
+			ExitCode: int(x.GetEnd().GetExitCode()),
+			Fault:    workload.Fault(x.GetEnd().GetFault()),
+			Message:  x.GetEnd().GetMessage(),
+			Hint:     x.GetEnd().GetHint(),
+		}
 	}
 	return p
 }

@@ -27,26 +27,61 @@ func FromTopology(t topology.ClusterTopology) *ClusterTopology {
 		Id: t.ID, Name: t.Name, Type: string(t.Type), MasterNodes: t.MasterNodes, SubNodes: t.SubNodes,
 		ParentCluster: t.ParentCluster, ChildClusters: t.ChildClusters, Revision: t.Revision,
 		Config: &TopologyConfig{
-			HeartbeatInterval: durationpb.New(time.Duration(c.HeartbeatInterval)), LogLevel: c.LogLevel, Approval: string(c.Approval),
-			Masters: int32(c.Masters), ReplaceAfter: durationpb.New(time.Duration(c.ReplaceAfter)), AcmeDirectory: c.ACMEDirectory, Logs: logs,
-			TrustedOrigins: c.TrustedOrigins, Rebalance: c.Rebalance, AcmeDns: dns, LogStorage: c.LogStorage, Reboot: reboot,
+			HeartbeatInterval: durationpb.New(time.Duration(c.HeartbeatInterval)),
+			LogLevel:          c.LogLevel,
+			Approval:          string(c.Approval),
+			Masters:           int32(c.Masters),
+			ReplaceAfter:      durationpb.New(time.Duration(c.ReplaceAfter)),
+			AcmeDirectory:     c.ACMEDirectory,
+			Logs:              logs,
+			TrustedOrigins:    c.TrustedOrigins,
+			Rebalance:         c.Rebalance,
+			AcmeDns:           dns,
+			LogStorage:        c.LogStorage,
+			Reboot:            reboot,
 		},
 	}
 }
 
 // ToTopology converts x from its wire form.
 func (x *ClusterTopology) ToTopology() topology.ClusterTopology {
-	c, dns := x.GetConfig(), x.GetConfig().GetAcmeDns()
+	c := x.GetConfig()
+	dns := x.GetConfig().GetAcmeDns()
 	return topology.ClusterTopology{
-		ID: x.GetId(), Name: x.GetName(), Type: topology.ClusterType(x.GetType()), MasterNodes: x.GetMasterNodes(), SubNodes: x.GetSubNodes(),
-		ParentCluster: x.GetParentCluster(), ChildClusters: x.GetChildClusters(), Revision: x.GetRevision(),
+		ID:            x.GetId(),
+		Name:          x.GetName(),
+		Type:          topology.ClusterType(x.GetType()),
+		MasterNodes:   x.GetMasterNodes(),
+		SubNodes:      x.GetSubNodes(),
+		ParentCluster: x.GetParentCluster(),
+		ChildClusters: x.GetChildClusters(),
+		Revision:      x.GetRevision(),
 		Config: topology.Config{
-			HeartbeatInterval: topology.Duration(c.GetHeartbeatInterval().AsDuration()), LogLevel: c.GetLogLevel(), Approval: topology.Approval(c.GetApproval()),
-			Masters: int(c.GetMasters()), ReplaceAfter: topology.Duration(c.GetReplaceAfter().AsDuration()), ACMEDirectory: c.GetAcmeDirectory(),
-			Logs:           topology.LogTarget{To: c.GetLogs().GetTo(), URL: c.GetLogs().GetUrl(), Secret: c.GetLogs().GetSecret(), CA: c.GetLogs().GetCa()},
-			TrustedOrigins: c.GetTrustedOrigins(), Rebalance: c.GetRebalance(), LogStorage: c.GetLogStorage(),
-			ACMEDNS: topology.ACMEDNS{Provider: dns.GetProvider(), Zones: dns.GetZones(), Server: dns.GetServer(), Secret: dns.GetSecret()},
-			Reboot:  topology.RebootSchedule{At: c.GetReboot().GetAt(), Timezone: c.GetReboot().GetTimezone()},
+			HeartbeatInterval: topology.Duration(c.GetHeartbeatInterval().AsDuration()),
+			LogLevel:          c.GetLogLevel(),
+			Approval:          topology.Approval(c.GetApproval()),
+			Masters:           int(c.GetMasters()),
+			ReplaceAfter:      topology.Duration(c.GetReplaceAfter().AsDuration()),
+			ACMEDirectory:     c.GetAcmeDirectory(),
+			Logs: topology.LogTarget{
+				To:     c.GetLogs().GetTo(),
+				URL:    c.GetLogs().GetUrl(),
+				Secret: c.GetLogs().GetSecret(),
+				CA:     c.GetLogs().GetCa(),
+			},
+			TrustedOrigins: c.GetTrustedOrigins(),
+			Rebalance:      c.GetRebalance(),
+			LogStorage:     c.GetLogStorage(),
+			ACMEDNS: topology.ACMEDNS{
+				Provider: dns.GetProvider(),
+				Zones:    dns.GetZones(),
+				Server:   dns.GetServer(),
+				Secret:   dns.GetSecret(),
+			},
+			Reboot: topology.RebootSchedule{
+				At:       c.GetReboot().GetAt(),
+				Timezone: c.GetReboot().GetTimezone(),
+			},
 		},
 	}
 }

@@ -32,7 +32,8 @@ func (c call) bind(s *op.Spec, in any) (err error) {
 
 func (c call) bindQuery(p op.Param, v reflect.Value) (err error) {
 	query := c.URL.Query()
-	text, want := cmp.Or(query.Get(p.Name), p.Field.Tag.Get("default")), ""
+	text := cmp.Or(query.Get(p.Name), p.Field.Tag.Get("default"))
+	want := ""
 	switch into := v.Addr().Interface().(type) {
 	case *bool:
 		*into, err = flag(c.Request, p.Name)
@@ -53,7 +54,8 @@ func (c call) bindQuery(p op.Param, v reflect.Value) (err error) {
 	case *uint16:
 		var n uint64
 		n, err = strconv.ParseUint(text, 10, 16)
-		*into, want = uint16(n), "an integer between 0 and 65535"
+		*into = uint16(n)
+		want = "an integer between 0 and 65535"
 	default:
 		v.SetString(text)
 	}

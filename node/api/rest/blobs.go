@@ -35,19 +35,24 @@ func sendBlob(w http.ResponseWriter, r *http.Request, digest string, f io.ReadSe
 	defer func() { _ = f.Close() }() // read-only
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Etag", `"`+digest+`"`)
-	http.ServeContent(&pacedWriter{ResponseWriter: w, rc: http.NewResponseController(w), timeout: timeout}, r, "", time.Time{}, f)
+	paced := &pacedWriter{ResponseWriter: w, rc: http.NewResponseController(w), timeout: timeout}
+	http.ServeContent(paced, r, "", time.Time{}, f)
 }
 
 // writeBlob receives a chunk of a blob. If the upload is interrupted, the received data is kept.
 func (h *Handler) writeBlob(c call) error {
-	if media, _, err := mime.ParseMediaType(c.Header.Get("Content-Type")); err != nil || media != "application/octet-stream" {
-		return &statusError{http.StatusUnsupportedMediaType, api.Invalidf("unsupported content type %q", topology.Shorten(c.Header.Get("Content-Type"))).WithHint("send application/octet-stream")}
+	contentType := c.Header.Get("Content-Type")
+	if media, _, err := mime.ParseMediaType(contentType); err != nil || media != "application/octet-stream" {
+		unsupported := api.Invalidf("unsupported content type %q", topology.Shorten(c.Header.Get("Content-Type"))).
+			WithHint("send application/octet-stream")
+		return &statusError{http.StatusUnsupportedMediaType, unsupported}
 	}
 	var at [2]int64
 	for n, name := range []string{"offset", "size"} {
 		var err error
 		if at[n], err = strconv.ParseInt(c.URL.Query().Get(name), 10, 64); err != nil || at[n] < 0 {
-			return api.Invalidf("parameter %s: %q is not a number of bytes", name, topology.Shorten(c.URL.Query().Get(name)))
+			return api.Invalidf("parameter %s: %q is not a number of bytes",
+				name, topology.Shorten(c.URL.Query().Get(name)))
 		}
 	}
 	rc := http.NewResponseController(c.w)
@@ -57,7 +62,8 @@ func (h *Handler) writeBlob(c call) error {
 	u, err := api.WriteBlob.Run(c.Context(), h.opts.Service.Router, c.principal, chunk)
 	_ = rc.SetWriteDeadline(time.Now().Add(h.opts.WriteTimeout))
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return &statusError{http.StatusRequestTimeout, api.Invalidf("the blob upload stalled for %s", h.opts.BodyTimeout)}
+		stalled := api.Invalidf("the blob upload stalled for %s", h.opts.BodyTimeout)
+		return &statusError{http.StatusRequestTimeout, stalled}
 	}
 	return answer(c, u, err)
 }
@@ -126,7 +132,11 @@ func (h *BlobsHandler) admit(r *http.Request) error {
 		return errors.Join(auth.ErrUnauthenticated, err)
 	}
 	if !h.opts.Member(peer.ID) {
-		return &api.Error{Kind: api.KindDenied, Message: "node " + peer.ID + " is not a known member of the cluster", Err: auth.ErrDenied}
+		return &api.Error{
+			Kind:    api.KindDenied,
+			Message: "node " + peer.ID + " is not a known member of the cluster",
+			Err:     auth.ErrDenied,
+		}
 	}
 	return nil
 }
@@ -134,7 +144,8 @@ func (h *BlobsHandler) admit(r *http.Request) error {
 func (h *BlobsHandler) blob(w http.ResponseWriter, r *http.Request) {
 	digest := r.PathValue("digest")
 	if !workload.ValidDigest(digest) {
-		writeError(w, r, api.Invalidf("invalid digest %q: must be sha256: followed by 64 hex digits", topology.Shorten(digest)))
+		writeError(w, r, api.Invalidf("invalid digest %q: must be sha256: followed by 64 hex digits",
+			topology.Shorten(digest)))
 		return
 	}
 	f, err := h.opts.Open(digest)

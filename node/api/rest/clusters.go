@@ -95,7 +95,8 @@ func (h *Handler) awaitLeader(ctx context.Context) (Leader, error) {
 func relay(c call, via http.RoundTripper, rewrite func(*httputil.ProxyRequest), to string) {
 	if c.principal.Kind != "" {
 		rc := http.NewResponseController(c.w)
-		_, _ = rc.SetReadDeadline(time.Time{}), rc.SetWriteDeadline(time.Time{})
+		_ = rc.SetReadDeadline(time.Time{})
+		_ = rc.SetWriteDeadline(time.Time{})
 	}
 	clear(c.w.Header()) // the upstream response has its own headers
 	ctx, unsent := op.TraceDial(c.Context())
@@ -131,10 +132,16 @@ func (h *Handler) forwardToChild(c call) error {
 	name := c.PathValue("cluster")
 	prefix := "/clusters/" + name
 	if !strings.HasPrefix(c.URL.Path, prefix+"/api/") {
-		return api.NotFoundf("path %s not found", topology.Shorten(c.URL.Path)).WithHint("use an API path such as GET /clusters/%s/api/v1/status", topology.Shorten(name))
+		return api.NotFoundf("path %s not found", topology.Shorten(c.URL.Path)).
+			WithHint("use an API path such as GET /clusters/%s/api/v1/status", topology.Shorten(name))
 	}
 	if c.Header.Get("Upgrade") != "" {
-		return &api.Error{Kind: api.KindDenied, Err: auth.ErrDenied, Message: "running commands in containers requires a direct login to the cluster", Hint: "use `piccolo login` to log in to a master of " + topology.Shorten(name)}
+		return &api.Error{
+			Kind:    api.KindDenied,
+			Err:     auth.ErrDenied,
+			Message: "running commands in containers requires a direct login to the cluster",
+			Hint:    "use `piccolo login` to log in to a master of " + topology.Shorten(name),
+		}
 	}
 	to, user, err := h.opts.Service.ReachCluster(c.principal, name)
 	if err != nil {
@@ -206,7 +213,8 @@ func (h *Handler) clusterSession(c call, id string) error {
 	if err != nil {
 		return err
 	}
-	conn, buffered, err := h.upgrade(c, workload.ClusterProtocol, http.Header{workload.MastersHeader: {strings.Join(masters, ",")}})
+	header := http.Header{workload.MastersHeader: {strings.Join(masters, ",")}}
+	conn, buffered, err := h.upgrade(c, workload.ClusterProtocol, header)
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,8 @@ import (
 
 // serveConsole registers the console's static files, which are not part of the API.
 func (h *Handler) serveConsole() {
-	h.mux.Handle("GET "+console.Path, console.NewFiles(console.Options{CA: h.opts.CA, Masters: h.opts.Service.MasterOrigins}))
+	files := console.NewFiles(console.Options{CA: h.opts.CA, Masters: h.opts.Service.MasterOrigins})
+	h.mux.Handle("GET "+console.Path, files)
 	for _, pattern := range []string{"GET /{$}", "GET /ui"} {
 		h.mux.Handle(pattern, http.RedirectHandler(console.Path, http.StatusFound))
 	}
@@ -49,7 +50,8 @@ func (h *Handler) holder(r *http.Request, s console.Session) (auth.Principal, er
 	case errors.Is(err, auth.ErrTokenExpired):
 		return p, console.Ended("the session has ended: its token has expired", console.ClockHint(h.opts.Service.Now()))
 	case errors.Is(err, auth.ErrUnauthenticated):
-		return p, console.Ended("the session has ended: its token or user was removed, or the password was changed", "sign in again")
+		return p, console.Ended("the session has ended: its token or user was removed, or the password was changed",
+			"sign in again")
 	}
 	return p, err
 }
@@ -79,13 +81,15 @@ func (h *Handler) openSession(c call, r api.ConsoleSignIn) error {
 // newSession verifies the credential in r, which must contain exactly one.
 func (h *Handler) newSession(c call, r api.ConsoleSignIn) (console.Session, error) {
 	service := h.opts.Service
-	switch given := slices.DeleteFunc([]string{r.Token, r.Ticket, r.Name + r.Password}, func(s string) bool { return s == "" }); {
+	isEmpty := func(s string) bool { return s == "" }
+	switch given := slices.DeleteFunc([]string{r.Token, r.Ticket, r.Name + r.Password}, isEmpty); {
 	case len(given) != 1:
 		return console.Session{}, api.Invalidf("sign in: provide either a token, or a name and a password")
 	case r.Ticket != "":
 		return h.sessions().OpenTicket(r.Ticket)
 	case r.Token == "":
-		s, err := api.SignIn.Run(c.Context(), service.Router, auth.Anonymous(), api.SignInRequest{Name: r.Name, Password: r.Password})
+		request := api.SignInRequest{Name: r.Name, Password: r.Password}
+		s, err := api.SignIn.Run(c.Context(), service.Router, auth.Anonymous(), request)
 		return console.Session{Bearer: auth.Secret(s.Token), Until: s.ExpiresAt}, err
 	}
 	token, err := auth.ParseAPIToken(r.Token)
@@ -95,14 +99,19 @@ func (h *Handler) newSession(c call, r api.ConsoleSignIn) (console.Session, erro
 	p, err := h.opts.Authenticate(c.Context(), token.Reveal())
 	switch {
 	case errors.Is(err, auth.ErrTokenExpired):
-		return console.Session{}, console.Ended("the token has expired", strings.Replace(console.ClockHint(service.Now()), "again", "with another token", 1))
+		hint := strings.Replace(console.ClockHint(service.Now()), "again", "with another token", 1)
+		return console.Session{}, console.Ended("the token has expired", hint)
 	case errors.Is(err, auth.ErrUnauthenticated):
-		return console.Session{}, console.Ended("unknown token: it was removed, or belongs to another cluster", tokenHint)
+		return console.Session{}, console.Ended("unknown token: it was removed, or belongs to another cluster",
+			tokenHint)
 	case err != nil:
 		return console.Session{}, err
 	}
 	service.RecordSignIn(c.Context(), p)
-	return console.Session{Bearer: auth.Secret(token.Reveal()), Until: service.Now().Add(auth.SessionLifetime).UTC().Truncate(time.Second)}, nil
+	return console.Session{
+		Bearer: auth.Secret(token.Reveal()),
+		Until:  service.Now().Add(auth.SessionLifetime).UTC().Truncate(time.Second),
+	}, nil
 }
 
 const tokenHint = "run `sudo piccolo key create NAME --role admin` on a master to create an API key"
@@ -124,7 +133,9 @@ func (h *Handler) showSession(c call, _ op.None) error {
 func (h *Handler) answerSession(c call, s *console.Session) error {
 	out, err := h.opts.Service.ConsoleSession(c.principal)
 	if s != nil {
-		out.ExpiresAt, out.Ticket, out.Proof = s.Until, h.sessions().Ticket(*s), s.Proof
+		out.ExpiresAt = s.Until
+		out.Ticket = h.sessions().Ticket(*s)
+		out.Proof = s.Proof
 	}
 	return answer(c, out, err)
 }
@@ -150,8 +161,13 @@ func (h *Handler) checkOrigin(r *http.Request) error {
 	if err == nil || h.opts.Service.Knowledge.Topology().Config.Trusts(origin) {
 		return nil
 	}
-	return &api.Error{Kind: api.KindDenied, Message: "cross-origin requests are not allowed", Err: err,
-		Hint: fmt.Sprintf("if %q is your reverse proxy, add it to trusted_origins with `piccolo topology apply`", topology.Shorten(origin))}
+	return &api.Error{
+		Kind:    api.KindDenied,
+		Message: "cross-origin requests are not allowed",
+		Err:     err,
+		Hint: fmt.Sprintf("if %q is your reverse proxy, add it to trusted_origins with `piccolo topology apply`",
+			topology.Shorten(origin)),
+	}
 }
 
 // dropBrowserHeaders removes the cookie and origin headers from a request that has been checked and is being forwarded.

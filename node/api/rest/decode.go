@@ -74,9 +74,12 @@ func unmarshal(body []byte, into any) error {
 func readBody(c call, limit int64, types ...string) ([]byte, error) {
 	header := c.Header.Get("Content-Type")
 	media, params, err := mime.ParseMediaType(header)
-	if charset := params["charset"]; err != nil || !slices.Contains(types, media) || (charset != "" && !strings.EqualFold(charset, "utf-8")) {
+	charset := params["charset"]
+	isUTF8 := charset == "" || strings.EqualFold(charset, "utf-8")
+	if err != nil || !slices.Contains(types, media) || !isUTF8 {
 		return nil, &statusError{http.StatusUnsupportedMediaType,
-			api.Invalidf("unsupported content type %q", topology.Shorten(header)).WithHint("send %s", strings.Join(types, " or "))}
+			api.Invalidf("unsupported content type %q", topology.Shorten(header)).
+				WithHint("send %s", strings.Join(types, " or "))}
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(c.w, c.Body, limit))
 	switch {
@@ -265,22 +268,23 @@ func explainJSON(err error) error {
 	case errors.As(err, new(base64.CorruptInputError)):
 		return api.Invalidf("the content is not valid base64").WithHint("encode it with `base64 -w0 FILE`")
 	case errors.As(err, &mismatch) && mismatch.Field == "": // encoding/json reports no field name for map values
-		return api.Invalidf("a value cannot be %s: expected %s", given(mismatch.Value), wanted(mismatch.Type))
+		return api.Invalidf("a value cannot be %s: expected %s", describeValue(mismatch.Value), describeType(mismatch.Type))
 	case errors.As(err, &mismatch):
-		return api.Invalidf("field %q cannot be %s: expected %s", mismatch.Field, given(mismatch.Value), wanted(mismatch.Type))
+		return api.Invalidf("field %q cannot be %s: expected %s",
+			mismatch.Field, describeValue(mismatch.Value), describeType(mismatch.Type))
 	}
 	return api.Invalidf("invalid body: %w", err)
 }
 
-// given adds an article to encoding/json's description of a value.
-func given(value string) string {
+// describeValue adds an article to encoding/json's description of a value.
+func describeValue(value string) string {
 	if value == "object" || value == "array" {
 		return "an " + value
 	}
 	return "a " + topology.Shorten(value)
 }
 
-func wanted(t reflect.Type) string {
+func describeType(t reflect.Type) string {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
@@ -318,9 +322,12 @@ func parsePatch(body []byte) (api.NodePatch, error) {
 		case "ports":
 			patch.Ports = new(topology.PortList)
 		case "status":
-			return api.NodePatch{}, api.Invalidf("field \"status\" cannot be null").WithHint("use one of %s, %s, %s", topology.StatusMaintenance, topology.StatusReady, topology.StatusInitializing)
+			return api.NodePatch{}, api.Invalidf("field \"status\" cannot be null").
+				WithHint("use one of %s, %s, %s", topology.StatusMaintenance, topology.StatusReady,
+					topology.StatusInitializing)
 		default:
-			return api.NodePatch{}, api.Invalidf("field %q cannot be null", field).WithHint("set a single label to null to remove it")
+			return api.NodePatch{}, api.Invalidf("field %q cannot be null", field).
+				WithHint("set a single label to null to remove it")
 		}
 	}
 	return patch, nil
@@ -350,7 +357,8 @@ func (h *Handler) register(c call, _ op.None) error {
 	if err != nil {
 		return err
 	}
-	b, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(piccolov1.FromAdmission(admission))
+	encoding := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}
+	b, err := encoding.Marshal(piccolov1.FromAdmission(admission))
 	if err != nil {
 		return fmt.Errorf("encode response: %w", err)
 	}

@@ -116,7 +116,10 @@ func NewHandler(o HandlerOptions) (*Handler, error) {
 	h := &Handler{opts: o.withDefaults(), mux: http.NewServeMux(), browser: http.NewCrossOriginProtection()}
 	h.own = &op.Router{Gate: o.Service.Router.Gate}
 	if o.Metrics != nil {
-		h.metrics = promhttp.HandlerFor(o.Metrics, promhttp.HandlerOpts{MaxRequestsInFlight: 4, ErrorHandling: promhttp.ContinueOnError})
+		h.metrics = promhttp.HandlerFor(o.Metrics, promhttp.HandlerOpts{
+			MaxRequestsInFlight: 4,
+			ErrorHandling:       promhttp.ContinueOnError,
+		})
 	}
 	for _, route := range h.routes() {
 		h.mux.Handle(route.Route, h.serve(route))
@@ -303,7 +306,8 @@ func (h *Handler) panicked(w *recorder, r *http.Request, p any) {
 	if p == http.ErrAbortHandler {
 		panic(p)
 	}
-	h.opts.Logger.Error("request panicked", "method", r.Method, "path", r.URL.Path, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
+	h.opts.Logger.Error("request panicked", "method", r.Method, "path", r.URL.Path, "panic", fmt.Sprint(p),
+		"stack", string(debug.Stack()))
 	if w.status != 0 {
 		// Headers are already sent, so abort the connection.
 		panic(http.ErrAbortHandler)
@@ -438,9 +442,11 @@ func (h *Handler) bearer(ctx context.Context, values []string) (auth.Principal, 
 	token = strings.TrimSpace(token)
 	switch {
 	case len(values) > 1:
-		return auth.Principal{}, fmt.Errorf("%w: expected one Authorization header, got %d", auth.ErrUnauthenticated, len(values))
+		return auth.Principal{}, fmt.Errorf("%w: expected one Authorization header, got %d",
+			auth.ErrUnauthenticated, len(values))
 	case !strings.EqualFold(scheme, "Bearer") || token == "":
-		return auth.Principal{}, fmt.Errorf("%w: the Authorization header must be \"Bearer <token>\"", auth.ErrUnauthenticated)
+		return auth.Principal{}, fmt.Errorf("%w: the Authorization header must be \"Bearer <token>\"",
+			auth.ErrUnauthenticated)
 	case len(token) > maxBearer:
 		return auth.Principal{}, fmt.Errorf("%w: the token is too long (%d bytes)", auth.ErrUnauthenticated, len(token))
 	}
@@ -502,12 +508,16 @@ func noRoute(w http.ResponseWriter, r *http.Request, handler http.Handler) {
 	own := &discard{header: http.Header{}}
 	handler.ServeHTTP(own, r)
 	if own.status != http.StatusMethodNotAllowed {
-		writeError(w, r, api.NotFoundf("path %s not found", topology.Shorten(r.URL.Path)).WithHint("GET /api/v1/openapi.yaml describes the API"))
+		writeError(w, r, api.NotFoundf("path %s not found", topology.Shorten(r.URL.Path)).
+			WithHint("GET /api/v1/openapi.yaml describes the API"))
 		return
 	}
 	allow := own.header.Get("Allow")
 	w.Header().Set("Allow", allow)
-	writeError(w, r, &statusError{http.StatusMethodNotAllowed, api.Invalidf("method %s is not allowed on %s", topology.Shorten(r.Method), topology.Shorten(r.URL.Path)).WithHint("allowed methods: %s", allow)})
+	notAllowed := api.Invalidf("method %s is not allowed on %s",
+		topology.Shorten(r.Method), topology.Shorten(r.URL.Path)).
+		WithHint("allowed methods: %s", allow)
+	writeError(w, r, &statusError{http.StatusMethodNotAllowed, notAllowed})
 }
 
 // discard is a ResponseWriter that keeps only the status and headers.

@@ -101,7 +101,11 @@ func (h *Handler) appLogs(c call, q appLogQuery) error {
 // lines streams log lines as they arrive. Nothing is buffered: a slow client applies backpressure to the source. An
 // error before the first line gets a normal error response. A later error is sent as a log line, and the connection is
 // aborted.
-func (h *Handler) lines(c call, allowed func(auth.Principal) error, read func(context.Context, func(workload.LogLine) error) error) error {
+func (h *Handler) lines(
+	c call,
+	allowed func(auth.Principal) error,
+	read func(context.Context, func(workload.LogLine) error) error,
+) error {
 	ctx, cancel := context.WithCancelCause(c.Context())
 	w := &lineWriter{w: c.w, rc: http.NewResponseController(c.w)}
 	if err := w.rc.SetWriteDeadline(time.Time{}); err != nil && !errors.Is(err, http.ErrNotSupported) {
@@ -131,7 +135,13 @@ func (h *Handler) lines(c call, allowed func(auth.Principal) error, read func(co
 
 // whileAllowed calls keepalive periodically until ctx is done. It calls cancel if the caller loses access, for example
 // because a token was removed or a certificate expired.
-func (h *Handler) whileAllowed(ctx context.Context, c call, allowed func(auth.Principal) error, keepalive func(), cancel context.CancelCauseFunc) {
+func (h *Handler) whileAllowed(
+	ctx context.Context,
+	c call,
+	allowed func(auth.Principal) error,
+	keepalive func(),
+	cancel context.CancelCauseFunc,
+) {
 	first := time.NewTimer(firstKeepalive)
 	defer first.Stop()
 	tick := time.NewTicker(h.opts.Heartbeat)

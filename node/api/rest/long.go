@@ -26,7 +26,8 @@ func (h *Handler) serveLong(c call, s *op.Spec) error {
 		return err
 	}
 	w := &longWriter{w: c.w, rc: http.NewResponseController(c.w)}
-	_, _ = w.rc.SetReadDeadline(time.Time{}), w.rc.SetWriteDeadline(time.Time{})
+	_ = w.rc.SetReadDeadline(time.Time{})
+	_ = w.rc.SetWriteDeadline(time.Time{})
 	if strings.Contains(c.Header.Get("Accept"), linesType) {
 		w.media = linesType
 	}
@@ -122,7 +123,8 @@ func (w *longWriter) progress(p op.Progress) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.media == linesType && (p.Text != w.step || time.Since(w.shown) >= progressInterval) {
-		w.step, w.shown = p.Text, time.Now()
+		w.step = p.Text
+		w.shown = time.Now()
 		w.line(api.LongLine{Progress: &p})
 	}
 }

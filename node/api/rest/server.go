@@ -260,7 +260,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // staysOpen reports whether a gRPC method is a long-lived client stream.
 func staysOpen(path string) bool {
 	switch path {
-	case "/piccolo.v1.NodeAgentService/Attach", "/piccolo.v1.NodeAgentService/Stream", "/piccolo.v1.MasterService/Stream":
+	case "/piccolo.v1.NodeAgentService/Attach",
+		"/piccolo.v1.NodeAgentService/Stream",
+		"/piccolo.v1.MasterService/Stream":
 		return true
 	}
 	return false
@@ -505,7 +507,8 @@ func (l *limiter) wait(r *http.Request, now time.Time) time.Duration {
 		return 0
 	}
 	withSecret := []string{registerNode.Route, api.RegisterCluster.Route, api.SignIn.Route, "POST " + enrolCall}
-	if slices.Contains(withSecret, "POST "+r.URL.Path) || r.Method == http.MethodPost && r.URL.Path == console.SessionPath {
+	signsIn := r.Method == http.MethodPost && r.URL.Path == console.SessionPath
+	if slices.Contains(withSecret, "POST "+r.URL.Path) || signsIn {
 		return l.reserve("enrol "+clientNet(r.RemoteAddr).String(), enrolPerSecond, enrolBurst, now)
 	}
 	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {

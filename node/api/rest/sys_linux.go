@@ -18,7 +18,8 @@ func peerUID(c net.Conn) (uint32, error) {
 		return 0, err
 	}
 	var cred *unix.Ucred
-	if e := raw.Control(func(fd uintptr) { cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); e != nil {
+	readCredentials := func(fd uintptr) { cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }
+	if e := raw.Control(readCredentials); e != nil {
 		return 0, e
 	}
 	if err != nil {

@@ -27,7 +27,8 @@ func (h *Handler) terminal(c call) error {
 	if err := c.mayUpgrade("websocket", "a terminal"); err != nil {
 		return err
 	}
-	socket, err := websocket.Accept(c.w, c.Request, &websocket.AcceptOptions{InsecureSkipVerify: true}) // checkOrigin already checked the origin
+	// checkOrigin already checked the origin
+	socket, err := websocket.Accept(c.w, c.Request, &websocket.AcceptOptions{InsecureSkipVerify: true})
 	if err != nil {
 		return nil // Accept wrote the response
 	}

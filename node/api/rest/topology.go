@@ -26,6 +26,7 @@ func (h *Handler) putTopology(c call) error {
 	}
 	format, _ := strconv.Atoi(c.Header.Get(api.FormatHeader)) // 0 if absent
 	unknown := api.UnknownSettings(format, func(name string) bool { return sent.Config[name] != nil })
-	t, err = api.PutTopology.Run(c.Context(), h.opts.Service.Router, c.principal, api.TopologyChange{Topology: t, Keep: unknown})
+	change := api.TopologyChange{Topology: t, Keep: unknown}
+	t, err = api.PutTopology.Run(c.Context(), h.opts.Service.Router, c.principal, change)
 	return answer(c, t, err)
 }

@@ -30,8 +30,8 @@ type uploadQuery struct {
 	Name string `query:"name"`
 	// Files lists the Compose files in the upload. The default is compose.yaml or one of its usual alternatives.
 	Files []string `query:"file"`
-	// Project makes the upload an edit: its files replace or add to those of the kept project with this project_id, which
-	// must still be that of Revision. Revision defaults to the running one. Delete lists the files to delete.
+	// Project makes the upload an edit: its files replace or add to those of the kept project with this project_id,
+	// which must still be that of Revision. Revision defaults to the running one. Delete lists the files to delete.
 	Project  string   `query:"project"`
 	Revision int      `query:"revision"`
 	Delete   []string `query:"delete"`
@@ -76,7 +76,8 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 		return err
 	}
 	out := api.UploadDeployment{App: app.Name}
-	request.App, request.DryRun = app, q.DryRun
+	request.App = app
+	request.DryRun = q.DryRun
 	request.App.Original = read.Text
 	if read.Project != nil {
 		read.Project.Changed.Console = true
@@ -97,7 +98,11 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 
 // readUpload parses the upload. It checks the size and content type before reading the body.
 func (h *Handler) readUpload(c call, q uploadQuery) (read parsedUpload, err error) {
-	tooLarge := &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("deploy: the upload is larger than %d MiB", api.MaxUpload>>20), Hint: deploy.TooLargeHint}
+	tooLarge := &api.Error{
+		Kind:    api.KindTooLarge,
+		Message: fmt.Sprintf("deploy: the upload is larger than %d MiB", api.MaxUpload>>20),
+		Hint:    deploy.TooLargeHint,
+	}
 	if c.ContentLength > api.MaxUpload {
 		return read, tooLarge
 	}
@@ -105,7 +110,8 @@ func (h *Handler) readUpload(c call, q uploadQuery) (read parsedUpload, err erro
 	var parts *multipart.Reader
 	if parts, err = c.MultipartReader(); err != nil {
 		return read, &statusError{http.StatusUnsupportedMediaType,
-			api.Invalidf("unsupported content type %q", topology.Shorten(c.Header.Get("Content-Type"))).WithHint("send multipart/form-data")}
+			api.Invalidf("unsupported content type %q", topology.Shorten(c.Header.Get("Content-Type"))).
+				WithHint("send multipart/form-data")}
 	}
 	if h.opts.Uploads == nil {
 		return read, api.Unavailablef("deploy: this master does not accept uploads").WithHint("use `piccolo deploy`")
@@ -125,7 +131,8 @@ func (h *Handler) readUpload(c call, q uploadQuery) (read parsedUpload, err erro
 		return past, err
 	}
 	rc := http.NewResponseController(c.w)
-	_, _ = rc.SetReadDeadline(time.Now().Add(uploadTime)), rc.SetWriteDeadline(time.Now().Add(answerTime))
+	_ = rc.SetReadDeadline(time.Now().Add(uploadTime))
+	_ = rc.SetWriteDeadline(time.Now().Add(answerTime))
 	read.Result, err = h.opts.Uploads.Read(c.Context(), parts, request, func(app, service string) (compose.Home, error) {
 		revisions, err := api.ListRevisions.Run(c.Context(), h.opts.Service.Router, c.principal, app)
 		if err != nil && api.Classify(err).Kind != api.KindNotFound {
@@ -139,7 +146,8 @@ func (h *Handler) readUpload(c call, q uploadQuery) (read parsedUpload, err erro
 	case errors.As(err, new(*http.MaxBytesError)):
 		return read, tooLarge
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return read, &statusError{http.StatusRequestTimeout, api.Invalidf("deploy: the upload timed out").WithHint(deploy.TooLargeHint)}
+		timedOut := api.Invalidf("deploy: the upload timed out").WithHint(deploy.TooLargeHint)
+		return read, &statusError{http.StatusRequestTimeout, timedOut}
 	case err == nil:
 		_ = rc.SetReadDeadline(time.Time{}) // the read deadline must not cut off a slow response
 	}

@@ -32,7 +32,8 @@ func (h *Handler) uploadRequest(c call, q uploadQuery, kept *deploy.KeptProject)
 	}
 	if q.Project == "" {
 		if len(q.Delete) > 0 || q.Revision != 0 {
-			return deploy.Request{}, api.Invalidf("deploy: the parameters delete and revision need the parameter project")
+			return deploy.Request{},
+				api.Invalidf("deploy: the parameters delete and revision need the parameter project")
 		}
 		files := slices.DeleteFunc(q.Files, func(name string) bool { return name == "" })
 		return deploy.Request{Name: q.Name, Files: files, Deployed: load}, nil
@@ -66,7 +67,11 @@ func (u parsedUpload) undone(q uploadQuery) []string {
 }
 
 // describeFiles adds the changed files, with their lines, to the result of a dry run.
-func (u parsedUpload) describeFiles(out *api.UploadDeployment, deliveries *deploy.Deliveries, files []deploy.FileChange) {
+func (u parsedUpload) describeFiles(
+	out *api.UploadDeployment,
+	deliveries *deploy.Deliveries,
+	files []deploy.FileChange,
+) {
 	edits := deploy.EditsOf(u.kept.Project, u.Result, deliveries)
 	out.Deployment.Summary = edits.Show(out.Deployment.Summary)
 	out.Removable = deliveries.Removable

@@ -60,7 +60,13 @@ func (h *Handler) watch(c call, q watchQuery) error {
 		return &api.Error{Kind: api.KindUnavailable, Message: err.Error(), Hint: "try again later", Err: err}
 	}
 	defer sub.Close()
-	s := &stream{rc: http.NewResponseController(c.w), out: bufio.NewWriter(c.w), timeout: h.opts.WriteTimeout, reader: c.principal, sent: map[[2]string]bool{}}
+	s := &stream{
+		rc:      http.NewResponseController(c.w),
+		out:     bufio.NewWriter(c.w),
+		timeout: h.opts.WriteTimeout,
+		reader:  c.principal,
+		sent:    map[[2]string]bool{},
+	}
 	// Disable proxy buffering.
 	c.w.Header().Set("X-Accel-Buffering", "no")
 	c.w.WriteHeader(http.StatusOK)
@@ -86,7 +92,8 @@ func (h *Handler) stream(c call, kinds []string, sub *feed.Subscription, s *stre
 				return err
 			}
 		case <-tick.C:
-			if err := h.recheck(c, func(p auth.Principal) error { return h.opts.Service.AuthorizeWatch(p, kinds) }); err != nil {
+			mayWatch := func(p auth.Principal) error { return h.opts.Service.AuthorizeWatch(p, kinds) }
+			if err := h.recheck(c, mayWatch); err != nil {
 				return s.cut(err)
 			}
 			if err := s.heartbeat(); err != nil {
@@ -149,7 +156,8 @@ func (s *stream) visible(c feed.Change) (feed.Change, bool) {
 		return c, known
 	}
 	var ok bool
-	if c.Object, ok = api.VisibleObject(s.reader, c.Kind, c.Object); ok && s.reader.Limited() && c.Kind != feed.KindEvent {
+	c.Object, ok = api.VisibleObject(s.reader, c.Kind, c.Object)
+	if ok && s.reader.Limited() && c.Kind != feed.KindEvent {
 		s.sent[key] = true
 	}
 	return c, ok
@@ -211,7 +219,8 @@ func (s *stream) flush() error {
 // writeChange writes one event. The ID precedes the data, so a client that received the data also has the complete ID.
 // The JSON contains no line breaks.
 func writeChange(w io.Writer, c feed.Change) error {
-	name, id := cmp.Or(c.Kind, streamEvent), ""
+	name := cmp.Or(c.Kind, streamEvent)
+	id := ""
 	if c.ID != "" || c.Type == feed.TypeReset {
 		// An empty ID clears the client's last event ID.
 		id = "id:" + c.ID + "\n"

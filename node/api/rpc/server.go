@@ -86,7 +86,8 @@ type (
 
 // authenticate identifies the caller. Only RegisterNode allows anonymous calls.
 func authenticate(r *http.Request, identify Identify) (p auth.Principal, err error) {
-	p, needed := peerOf(r.TLS), "a client certificate"
+	p = peerOf(r.TLS)
+	needed := "a client certificate"
 	if strings.HasPrefix(r.URL.Path, "/"+piccolov1.TopologyService_ServiceDesc.ServiceName+"/") {
 		if p, err = identify(r); err != nil {
 			return p, err
@@ -153,7 +154,10 @@ func caller(ctx context.Context) api.Caller {
 	return c
 }
 
-func (s *server) RegisterNode(ctx context.Context, x *piccolov1.NodeRegistrationRequest) (*piccolov1.NodeRegistrationResponse, error) {
+func (s *server) RegisterNode(
+	ctx context.Context,
+	x *piccolov1.NodeRegistrationRequest,
+) (*piccolov1.NodeRegistrationResponse, error) {
 	r, err := x.Registration()
 	if err != nil {
 		return nil, err
@@ -242,13 +246,19 @@ func (s *server) FetchFile(ctx context.Context, x *piccolov1.FetchFileRequest) (
 	return &piccolov1.FetchFileResponse{Version: f.Version, Content: f.Content}, err
 }
 
-func (s *server) FetchPlans(ctx context.Context, x *piccolov1.FetchPlansRequest) (*piccolov1.FetchPlansResponse, error) {
+func (s *server) FetchPlans(
+	ctx context.Context,
+	x *piccolov1.FetchPlansRequest,
+) (*piccolov1.FetchPlansResponse, error) {
 	sealed, more, err := s.service.FetchPlans(ctx, caller(ctx), x.GetNodeId(), x.GetHave())
 	return &piccolov1.FetchPlansResponse{Letters: sealed, More: more}, err
 }
 
 // FetchBackup streams a backup to the node that was asked to hold it.
-func (s *server) FetchBackup(x *piccolov1.FetchBackupRequest, stream grpc.ServerStreamingServer[piccolov1.BackupPiece]) (err error) {
+func (s *server) FetchBackup(
+	x *piccolov1.FetchBackupRequest,
+	stream grpc.ServerStreamingServer[piccolov1.BackupPiece],
+) (err error) {
 	ctx := stream.Context()
 	b, err := s.service.HoldBackup(ctx, caller(ctx), x.GetNodeId())
 	if err != nil {
@@ -303,7 +313,11 @@ func toStatus(err error) error {
 	case errors.Is(err, topology.ErrUnknownNode):
 		reason = piccolov1.ReasonUnknownNode
 	}
-	detailed, detailErr := s.WithDetails(&errdetails.ErrorInfo{Reason: reason, Domain: "piccolo", Metadata: map[string]string{"hint": e.Hint}})
+	detailed, detailErr := s.WithDetails(&errdetails.ErrorInfo{
+		Reason:   reason,
+		Domain:   "piccolo",
+		Metadata: map[string]string{"hint": e.Hint},
+	})
 	if detailErr != nil {
 		return s.Err()
 	}
@@ -316,9 +330,13 @@ type masters struct {
 	service *api.Service
 }
 
-func (s *masters) FollowPresence(_ *piccolov1.FollowPresenceRequest, stream grpc.ServerStreamingServer[piccolov1.Presence]) error {
+func (s *masters) FollowPresence(
+	_ *piccolov1.FollowPresenceRequest,
+	stream grpc.ServerStreamingServer[piccolov1.Presence],
+) error {
 	ctx := stream.Context()
-	return s.service.FollowPresence(ctx, principal(ctx), func(p workload.Presence) error { return stream.Send(piccolov1.FromPresence(p)) })
+	send := func(p workload.Presence) error { return stream.Send(piccolov1.FromPresence(p)) }
+	return s.service.FollowPresence(ctx, principal(ctx), send)
 }
 
 func (s *masters) Inquire(ctx context.Context, x *piccolov1.Inquiry) (*piccolov1.StatsAnswer, error) {
@@ -345,7 +363,7 @@ func (s *masters) Stand(ctx context.Context, x *piccolov1.Standing) (*piccolov1.
 func (s *server) Stream(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.StreamPiece]) error {
 	ctx := calls.Context()
 	who := caller(ctx)
-	w, opening, err := opened(calls)
+	w, opening, err := receiveOpening(calls)
 	if err != nil {
 		return err
 	}
@@ -364,7 +382,7 @@ func (s *server) Stream(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, pi
 func (s *masters) Stream(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.StreamPiece]) error {
 	ctx := calls.Context()
 	who := principal(ctx)
-	w, opening, err := opened(calls)
+	w, opening, err := receiveOpening(calls)
 	if err != nil {
 		return err
 	}
@@ -380,8 +398,10 @@ func (s *masters) Stream(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, p
 	return nil
 }
 
-// opened receives the first piece of a stream, waiting at most helloTimeout.
-func opened(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.StreamPiece]) (*wire, *piccolov1.StreamOpening, error) {
+// receiveOpening receives the first piece of a stream, waiting at most helloTimeout.
+func receiveOpening(
+	calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.StreamPiece],
+) (*wire, *piccolov1.StreamOpening, error) {
 	w := &wire{calls: calls, in: make(chan received), over: make(chan struct{})}
 	go w.run() // exits when the call ends
 	select {
