@@ -97,9 +97,11 @@ const maxText = 4 << 20
 
 func readPartition(dir string) (partition, error) {
 	if info, err := os.Stat(dir); err != nil {
-		return nil, topology.Invalidf("%s: %w: specify the directory where the card's boot partition is mounted; if Raspberry Pi Imager ejected the card, reinsert it", dir, errors.Unwrap(err))
+		return nil, topology.Invalidf("%s: %w: specify the directory where the card's boot partition is mounted; "+
+			"if Raspberry Pi Imager ejected the card, reinsert it", dir, errors.Unwrap(err))
 	} else if !info.IsDir() {
-		return nil, topology.Invalidf("%s is not a directory: mount the first partition of the card or image and specify its mount point", dir)
+		return nil, topology.Invalidf("%s is not a directory: "+
+			"mount the first partition of the card or image and specify its mount point", dir)
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -142,7 +144,11 @@ func identify(p partition) (*Card, error) {
 		return nil, errors.New("this is not the boot partition of a Raspberry Pi: cmdline.txt or config.txt is missing")
 	}
 	// Remove hooks added by an earlier run, which may have used a different Kind.
-	clean := map[string]string{cmdlineFile: unhookCmdline(p[cmdlineFile]), firstrunFile: unhook(p[firstrunFile]), userDataFile: unhook(p[userDataFile])}
+	clean := map[string]string{
+		cmdlineFile:  unhookCmdline(p[cmdlineFile]),
+		firstrunFile: unhook(p[firstrunFile]),
+		userDataFile: unhook(p[userDataFile]),
+	}
 	words := strings.Fields(clean[cmdlineFile])
 	c := &Card{Arches: arches(p), edits: map[string]string{}}
 	cloudInit, err := c.identifySystem(p, words)
@@ -169,7 +175,8 @@ func (c *Card) identifySystem(p partition, cmdline []string) (cloudInit bool, er
 	issue := regexp.MustCompile(`Raspberry Pi reference (\d{4}-\d\d-\d\d)`).FindStringSubmatch(p["issue.txt"])
 	switch {
 	case issue == nil && p.has("vmlinuz-[45].*") && !p.has("vmlinuz-[6-9].*") && !cloudInit:
-		return false, errors.New("this is Debian 11 or older, whose Podman is too old: write a newer release to the card")
+		return false, errors.New("this is Debian 11 or older, whose Podman is too old: " +
+			"write a newer release to the card")
 	case issue == nil && (p.has("sysconf.txt") || p.has("vmlinuz-*")):
 		c.System = "Debian"
 		return cloudInit, nil
@@ -177,17 +184,23 @@ func (c *Card) identifySystem(p partition, cmdline []string) (cloudInit bool, er
 		c.System = "a system with cloud-init"
 		return true, nil
 	case issue == nil:
-		return false, errors.New("unsupported operating system on this card: expected Raspberry Pi OS, Debian or a system with cloud-init; use `piccolo install` over SSH")
+		return false, errors.New("unsupported operating system on this card: " +
+			"expected Raspberry Pi OS, Debian or a system with cloud-init; use `piccolo install` over SSH")
 	case !p.has("initramfs*") && !strings.Contains(p["config.txt"], "auto_initramfs"):
-		return false, fmt.Errorf("this Raspberry Pi OS (%s) is Bullseye or older, whose Podman is too old: write a newer release to the card", issue[1])
+		return false, fmt.Errorf("this Raspberry Pi OS (%s) is Bullseye or older, whose Podman is too old: "+
+			"write a newer release to the card", issue[1])
 	}
 	// Either parameter makes the first boot grow the root partition, and is removed afterward.
-	trixie, bookworm := slices.Contains(cmdline, "resize"), slices.Contains(cmdline, "init=/usr/lib/raspberrypi-sys-mods/firstboot")
+	trixie := slices.Contains(cmdline, "resize")
+	bookworm := slices.Contains(cmdline, "init=/usr/lib/raspberrypi-sys-mods/firstboot")
 	c.Booted = !trixie && !bookworm
-	c.NoUser = !c.Booted && !slices.ContainsFunc([]string{firstrunFile, "userconf*", "*.toml"}, p.has) && !regexp.MustCompile(`(?m)^users?:`).MatchString(p[userDataFile])
+	c.NoUser = !c.Booted &&
+		!slices.ContainsFunc([]string{firstrunFile, "userconf*", "*.toml"}, p.has) &&
+		!regexp.MustCompile(`(?m)^users?:`).MatchString(p[userDataFile])
 	switch {
 	case bookworm || issue[1] < firstTrixie:
-		c.System, cloudInit = "Raspberry Pi OS Bookworm", false
+		c.System = "Raspberry Pi OS Bookworm"
+		cloudInit = false
 	case trixie || cloudInit:
 		c.System = "Raspberry Pi OS Trixie or newer"
 	default:
@@ -207,7 +220,8 @@ func arches(p partition) []string {
 		return []string{"armv7"}
 	case p.has("vmlinuz-*-rpi"):
 		return []string{"armv6"}
-	case p.has("kernel8.img"), p.has("kernel_2712.img"), p.has("vmlinuz-*-arm64*"), regexp.MustCompile(`(?m)^arm_64bit=1`).MatchString(p["config.txt"]):
+	case p.has("kernel8.img"), p.has("kernel_2712.img"), p.has("vmlinuz-*-arm64*"),
+		regexp.MustCompile(`(?m)^arm_64bit=1`).MatchString(p["config.txt"]):
 		return []string{"arm64"}
 	}
 	return nil

@@ -26,7 +26,9 @@ const (
 // hook sets Kind and returns the files with the hook added to one of them.
 func (c *Card) hook(files map[string]string, cmdline []string, cloudInit bool) (map[string]string, error) {
 	runs := func(suffix string) bool {
-		return slices.ContainsFunc(cmdline, func(w string) bool { return strings.HasPrefix(w, "systemd.run=") && strings.HasSuffix(w, suffix) })
+		return slices.ContainsFunc(cmdline, func(w string) bool {
+			return strings.HasPrefix(w, "systemd.run=") && strings.HasSuffix(w, suffix)
+		})
 	}
 	var err error
 	if runs("/"+firstrunFile) && files[firstrunFile] != "" {
@@ -37,12 +39,14 @@ func (c *Card) hook(files map[string]string, cmdline []string, cloudInit bool) (
 	if cloudInit {
 		text, ok, err := hookUserData(files[userDataFile])
 		if ok || err != nil {
-			c.Kind, files[userDataFile] = CloudInit, text
+			c.Kind = CloudInit
+			files[userDataFile] = text
 			return files, err
 		}
 	}
 	if runs("") || slices.ContainsFunc(cmdline, func(w string) bool { return strings.HasPrefix(w, "systemd.unit=") }) {
-		return nil, errors.New("cmdline.txt has a systemd.run or systemd.unit parameter that does not refer to a firstrun.sh on this card: remove it, or rewrite the card")
+		return nil, errors.New("cmdline.txt has a systemd.run or systemd.unit parameter " +
+			"that does not refer to a firstrun.sh on this card: remove it, or rewrite the card")
 	}
 	c.Kind = Cmdline
 	files[cmdlineFile], err = hookCmdline(files[cmdlineFile])
@@ -79,7 +83,8 @@ func hookCmdline(text string) (string, error) {
 func hookFirstrun(text string) (string, error) {
 	// The kernel cannot execute a script that an editor saved with a BOM or CRLF.
 	first, rest, _ := strings.Cut(strings.ReplaceAll(strings.TrimPrefix(text, bom), "\r\n", "\n"), "\n")
-	if !strings.HasPrefix(first, "#!") || !slices.ContainsFunc(strings.Fields(first), func(w string) bool { return strings.HasSuffix(w, "sh") }) {
+	isShell := func(w string) bool { return strings.HasSuffix(w, "sh") }
+	if !strings.HasPrefix(first, "#!") || !slices.ContainsFunc(strings.Fields(first), isShell) {
 		return "", errors.New("firstrun.sh is not a shell script: its first line must be #!/bin/sh or #!/bin/bash")
 	}
 	return first + "\nsh " + boardScript + " enable" + marker + "\n" + rest, nil
@@ -107,9 +112,13 @@ func hookUserData(text string) (_ string, ok bool, _ error) {
 		text += eol
 	}
 	lines := slices.Collect(strings.Lines(text))
-	at, line, items := len(lines), "bootcmd: ["+cloudCommand+"]", 0
+	at := len(lines)
+	line := "bootcmd: [" + cloudCommand + "]"
+	items := 0
 	if key != nil {
-		at, line, items = min(key.Line, len(lines)), strings.Repeat(" ", list.Column-1)+"- "+cloudCommand, len(list.Content)
+		at = min(key.Line, len(lines))
+		line = strings.Repeat(" ", list.Column-1) + "- " + cloudCommand
+		items = len(list.Content)
 	}
 	text = strings.Join(slices.Insert(lines, at, line+marker+eol), "")
 	_, list, err = bootcmd(text)

@@ -61,7 +61,8 @@ type Plan struct {
 // must have verified the release's signature.
 func (c *Card) Plan(set *release.Set) (*Plan, error) {
 	if len(c.Arches) == 0 {
-		return nil, topology.Invalidf("cannot detect the architecture of the system in %s: specify it with --arch", c.Dir)
+		return nil, topology.Invalidf("cannot detect the architecture of the system in %s: specify it with --arch",
+			c.Dir)
 	}
 	p := &Plan{card: c, set: set, Arches: chooseArches(c.Arches, set.Manifest)}
 	for _, arch := range p.Arches {
@@ -71,7 +72,8 @@ func (c *Card) Plan(set *release.Set) (*Plan, error) {
 		p.Size += set.Manifest.Tarballs[arch].Size
 	}
 	if err := unix.Access(c.Dir, unix.W_OK); errors.Is(err, unix.EROFS) {
-		return nil, topology.Invalidf("%s is read-only: check the lock switch of the card or its adapter, and mount it again", c.Dir)
+		return nil, topology.Invalidf("%s is read-only: check the lock switch of the card or its adapter, "+
+			"and mount it again", c.Dir)
 	} else if err != nil {
 		return nil, topology.Invalidf("cannot write to %s: %w: mount it as this user", c.Dir, err)
 	}
@@ -86,7 +88,8 @@ func (c *Card) Plan(set *release.Set) (*Plan, error) {
 		}
 	}
 	if need := p.Size + reserve; free < need && disk.Blocks > 0 { // some FUSE drivers report no size
-		return nil, topology.Invalidf("not enough space in %s: %.1f MiB free, %.1f MiB needed", c.Dir, float64(free)/(1<<20), float64(need)/(1<<20))
+		return nil, topology.Invalidf("not enough space in %s: %.1f MiB free, %.1f MiB needed",
+			c.Dir, float64(free)/(1<<20), float64(need)/(1<<20))
 	}
 	return p, nil
 }
@@ -141,7 +144,13 @@ func (p *Plan) Write(j Join) error {
 		}
 		fmt.Fprintf(&sums, "%s  %s.tar.gz\n", strings.TrimPrefix(t.Digest, "sha256:"), arch)
 	}
-	own := map[string]string{"SHA256SUMS": sums.String(), "settings.txt": p.settings(j), scriptFile: script, Folder + ".service": unit, tokenFile: j.Token + "\n"}
+	own := map[string]string{
+		"SHA256SUMS":        sums.String(),
+		"settings.txt":      p.settings(j),
+		scriptFile:          script,
+		Folder + ".service": unit,
+		tokenFile:           j.Token + "\n",
+	}
 	if err := writeTexts(folder, own); err != nil {
 		return err
 	}

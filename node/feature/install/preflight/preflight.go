@@ -51,7 +51,12 @@ func Check(ctx context.Context, o config.Options, c CheckOptions) (readiness.Rep
 	}
 	m, notMember := datadir.ReadMembership(o.DataDir)
 	if notMember != nil {
-		m = datadir.Membership{Role: topology.RoleMaster, APIPort: o.APIPort, GossipPort: o.GossipPort, EtcdPeerPort: o.EtcdPeerPort}
+		m = datadir.Membership{
+			Role:         topology.RoleMaster,
+			APIPort:      o.APIPort,
+			GossipPort:   o.GossipPort,
+			EtcdPeerPort: o.EtcdPeerPort,
+		}
 	} else {
 		m.APIPort, m.GossipPort, m.EtcdPeerPort = 0, 0, 0 // in use by the node's own daemon
 		r.Overlap = func() (string, error) { return Overlap(network.RangeHere()) }
@@ -82,10 +87,16 @@ func Check(ctx context.Context, o config.Options, c CheckOptions) (readiness.Rep
 
 // runGate runs the checks of a gate and retries while the board is busy. It returns an error if ctx is done first,
 // because the interrupted checks would report false failures.
-func runGate(ctx context.Context, checker *readiness.Checker, gate readiness.Gate, waiting func(text string)) (readiness.Report, error) {
+func runGate(
+	ctx context.Context,
+	checker *readiness.Checker,
+	gate readiness.Gate,
+	waiting func(text string),
+) (readiness.Report, error) {
 	report := checker.RunPatiently(ctx, gate, func(checks []string) {
 		if waiting != nil {
-			waiting("the board is busy (no answer from " + strings.Join(checks, ", ") + "): retrying for up to 30 s; press Ctrl-C to cancel")
+			waiting("the board is busy (no answer from " + strings.Join(checks, ", ") + "): retrying for up to 30 s; " +
+				"press Ctrl-C to cancel")
 		}
 	})
 	if err := ctx.Err(); err != nil {
@@ -99,7 +110,13 @@ var ErrNotReady = errors.New("this board is not ready to join")
 
 // Join runs the readiness checks before this machine becomes a node. This is the only point at which they can reject
 // it. waiting, if not nil, is called when the checks are delayed because the board is busy.
-func Join(ctx context.Context, o config.Options, m datadir.Membership, r readiness.Options, waiting func(text string)) (readiness.Report, error) {
+func Join(
+	ctx context.Context,
+	o config.Options,
+	m datadir.Membership,
+	r readiness.Options,
+	waiting func(text string),
+) (readiness.Report, error) {
 	checker, err := newChecker(o, m, r)
 	if err != nil {
 		return readiness.Report{}, err
@@ -129,8 +146,10 @@ func Start(ctx context.Context, o config.Options, m datadir.Membership) error {
 	if !wake.Sleep(ctx, startDelay) {
 		return nil
 	}
-	m.APIPort, m.GossipPort, m.EtcdPeerPort = 0, 0, 0                                                           // the daemon is binding them concurrently
-	checker, err := newChecker(o, m, readiness.Options{Changed: func(context.Context) []string { return nil }}) // the daemon checks those itself
+	// the daemon is binding them concurrently
+	m.APIPort, m.GossipPort, m.EtcdPeerPort = 0, 0, 0
+	// the daemon checks those itself
+	checker, err := newChecker(o, m, readiness.Options{Changed: func(context.Context) []string { return nil }})
 	if err != nil {
 		return err
 	}
@@ -155,7 +174,8 @@ func newChecker(o config.Options, m datadir.Membership, r readiness.Options) (*r
 			return repair.Inspect(ctx, (&repair.Board{Podman: engine}).Table())
 		}
 	}
-	if r.LogsInMemory = lastlog.InMemory(o.RunDir); !isMember(o) {
+	r.LogsInMemory = lastlog.InMemory(o.RunDir)
+	if !isMember(o) {
 		r.LogsInMemory = agent.OnCard() // the default of a new cluster
 	}
 	return Checker(o, m, r)
@@ -169,8 +189,11 @@ func isMember(o config.Options) bool {
 // Checker returns a readiness checker configured with r and this node's settings. The checker does not query Podman,
 // which would activate its service.
 func Checker(o config.Options, m datadir.Membership, r readiness.Options) (*readiness.Checker, error) {
-	r.DataDir, r.PodmanRoot = o.DataDir, o.PodmanRoot
-	r.Name, r.BuildTime, r.Logger = m.Name, o.BuildTime, o.Logger
+	r.DataDir = o.DataDir
+	r.PodmanRoot = o.PodmanRoot
+	r.Name = m.Name
+	r.BuildTime = o.BuildTime
+	r.Logger = o.Logger
 	r.Ports = nodePorts(m)
 	if r.Overlap != nil { // the board is already a node
 		r.Diverted = network.Diverted
@@ -183,7 +206,9 @@ func Checker(o config.Options, m datadir.Membership, r readiness.Options) (*read
 func podmanVersion(engine *podman.Engine, socket string) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		version, err := engine.Version(ctx)
-		for _, known := range []error{podman.ErrNoSocket, podman.ErrRefused, podman.ErrDenied, podman.ErrTimeout, podman.ErrTooOld, podman.ErrNotPodman} {
+		knownErrors := []error{podman.ErrNoSocket, podman.ErrRefused, podman.ErrDenied, podman.ErrTimeout,
+			podman.ErrTooOld, podman.ErrNotPodman}
+		for _, known := range knownErrors {
 			if errors.Is(err, known) {
 				return "", podmanError{error: err, text: fmt.Sprintf("%v (%s)", known, socket)}
 			}
@@ -206,7 +231,11 @@ func nodePorts(m datadir.Membership) []readiness.Port {
 	var out []readiness.Port
 	add := func(name, network string, port int) {
 		if port != 0 {
-			out = append(out, readiness.Port{Name: name, Network: network, Addr: net.JoinHostPort("", strconv.Itoa(port))})
+			out = append(out, readiness.Port{
+				Name:    name,
+				Network: network,
+				Addr:    net.JoinHostPort("", strconv.Itoa(port)),
+			})
 		}
 	}
 	add("gossip", "tcp", m.GossipPort)

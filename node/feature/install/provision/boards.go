@@ -59,7 +59,8 @@ func sshTarget(address string) ([]string, error) {
 		text = text[:at] + "[" + text[at:] + "]"
 	}
 	m := addressPattern.FindStringSubmatch(text)
-	bad := api.Invalidf("invalid board address %q", topology.Shorten(address)).WithHint("use a form such as pi@10.0.0.11 or pi@kitchen.local:2222, or a Host from your ssh configuration")
+	bad := api.Invalidf("invalid board address %q", topology.Shorten(address)).
+		WithHint("use a form such as pi@10.0.0.11 or pi@kitchen.local:2222, or a Host from your ssh configuration")
 	if m == nil || len(text) > 320 || strings.HasPrefix(m[3], "-") {
 		return nil, bad
 	}
@@ -105,7 +106,8 @@ func (b Board) validate() error {
 // validateBoards rejects an empty list, invalid boards and duplicates.
 func validateBoards(boards []Board) error {
 	if len(boards) == 0 {
-		return api.Invalidf("no boards specified").WithHint("list them as arguments, such as pi@10.0.0.11 pi@10.0.0.12, or use -f boards.yaml")
+		return api.Invalidf("no boards specified").
+			WithHint("list them as arguments, such as pi@10.0.0.11 pi@10.0.0.12, or use -f boards.yaml")
 	}
 	for i, b := range boards {
 		if err := b.validate(); err != nil {
@@ -163,7 +165,8 @@ func ParseFile(name string, text []byte) ([]Board, error) {
 	boards, err := parseFile(unpasted(text))
 	if err != nil {
 		return nil, api.Invalidf("read %s: %s", name, strings.TrimPrefix(err.Error(), "yaml: ")).
-			WithHint("write the file as a list such as: boards: [{address: pi@10.0.0.11, name: kitchen, role: master, labels: {room: kitchen}}]")
+			WithHint("write the file as a list such as: " +
+				"boards: [{address: pi@10.0.0.11, name: kitchen, role: master, labels: {room: kitchen}}]")
 	}
 	return boards, nil
 }
@@ -176,7 +179,8 @@ func parseFile(text []byte) ([]Board, error) {
 		return nil, errors.New("the file is empty")
 	case err != nil:
 		if at := tabIndent.Compiled().FindIndex(text); at != nil {
-			return nil, fmt.Errorf("line %d is indented with a tab: use spaces", 1+bytes.Count(text[:at[0]], []byte("\n")))
+			return nil, fmt.Errorf("line %d is indented with a tab: use spaces",
+				1+bytes.Count(text[:at[0]], []byte("\n")))
 		}
 		return nil, err
 	}
@@ -188,7 +192,8 @@ func parseFile(text []byte) ([]Board, error) {
 		list = list.Content[1]
 	}
 	if list.Kind != yaml.SequenceNode || len(list.Content) == 0 {
-		return nil, fmt.Errorf(`line %d: expected a list of boards, at the top level or under the single key "boards"`, list.Line)
+		return nil, fmt.Errorf(`line %d: expected a list of boards, at the top level or under the single key "boards"`,
+			list.Line)
 	}
 	var boards []Board
 	for _, entry := range list.Content {
@@ -208,14 +213,23 @@ func parseEntry(entry *yaml.Node) (Board, error) {
 	var b Board
 	var fields map[string]yaml.Node
 	if entry.Decode(&fields) != nil {
-		return b, errors.New("a board must be an address, or a mapping with the keys address, name, role, labels, advertise and storage, each at most once")
+		return b, errors.New("a board must be an address, " +
+			"or a mapping with the keys address, name, role, labels, advertise and storage, each at most once")
 	}
-	into := map[string]any{"address": &b.Address, "name": &b.Name, "role": &b.Role, "labels": &b.Labels, "advertise": &b.Advertise, "storage": &b.Storage}
+	into := map[string]any{
+		"address":   &b.Address,
+		"name":      &b.Name,
+		"role":      &b.Role,
+		"labels":    &b.Labels,
+		"advertise": &b.Advertise,
+		"storage":   &b.Storage,
+	}
 	for _, key := range slices.Sorted(maps.Keys(fields)) {
 		value := fields[key]
 		switch {
 		case into[key] == nil:
-			return b, fmt.Errorf("unknown key %q: valid keys are address, name, role, labels, advertise and storage", topology.Shorten(key))
+			return b, fmt.Errorf("unknown key %q: valid keys are address, name, role, labels, advertise and storage",
+				topology.Shorten(key))
 		case value.Decode(into[key]) == nil:
 		case key == "labels":
 			return b, errors.New("labels must be a mapping with unique keys, such as {room: kitchen}")

@@ -42,7 +42,8 @@ func (m *Master) Nodes(ctx context.Context) (nodes []topology.Node, err error) {
 
 // CreateToken creates a join token.
 func (m *Master) CreateToken(ctx context.Context, r api.TokenRequest) (t api.TokenCreated, err error) {
-	err = m.ask(ctx, &t, "token", "create", "--role="+string(r.Role), "--ttl="+time.Duration(r.TTL).String(), "--description="+r.Description)
+	err = m.ask(ctx, &t, "token", "create", "--role="+string(r.Role), "--ttl="+time.Duration(r.TTL).String(),
+		"--description="+r.Description)
 	return t, err
 }
 

@@ -100,12 +100,29 @@ func parseFacts(text string, asked, answered time.Time) (*facts, error) {
 	}
 	podman, _, _ := strings.Cut(strings.TrimPrefix(v["podman"], "podman version "), ".")
 	f := &facts{
-		kernel: v["kernel"], machine: v["machine"], bits: int(number(v["bits"])), hostname: v["hostname"], identity: v["identity"],
-		system: v["system"], systemID: v["system_id"], systemVersion: int(number(v["system_version"])),
-		systemd: v["systemd"] != "", apt: v["apt"] != "", memory: number(v["memory"]) << 10, memoryCgroupOff: v["memory_cgroup"] == "off",
-		missing: strings.Fields(v["missing"]), podman: int(number(podman)),
-		systemDisk: disk(v["disk_system"]), dataDisk: disk(v["disk_data"]), podmanDisk: disk(v["disk_podman"]), dataDir: v["data_dir"],
-		tarball: v["tarball"], origin: v["origin"], upgrading: v["upgrading"] != "", nodeKey: v["node_key"] != "", leftover: v["leftover"],
+		kernel:          v["kernel"],
+		machine:         v["machine"],
+		bits:            int(number(v["bits"])),
+		hostname:        v["hostname"],
+		identity:        v["identity"],
+		system:          v["system"],
+		systemID:        v["system_id"],
+		systemVersion:   int(number(v["system_version"])),
+		systemd:         v["systemd"] != "",
+		apt:             v["apt"] != "",
+		memory:          number(v["memory"]) << 10,
+		memoryCgroupOff: v["memory_cgroup"] == "off",
+		missing:         strings.Fields(v["missing"]),
+		podman:          int(number(podman)),
+		systemDisk:      disk(v["disk_system"]),
+		dataDisk:        disk(v["disk_data"]),
+		podmanDisk:      disk(v["disk_podman"]),
+		dataDir:         v["data_dir"],
+		tarball:         v["tarball"],
+		origin:          v["origin"],
+		upgrading:       v["upgrading"] != "",
+		nodeKey:         v["node_key"] != "",
+		leftover:        v["leftover"],
 	}
 	if now := time.Unix(number(v["time"]), 0); now.After(answered) {
 		f.skew = now.Sub(answered)
@@ -133,6 +150,7 @@ func during(step string, err error) error {
 	if e.Kind == api.KindInternal {
 		e.Message = err.Error()
 	}
-	e.Message, e.Err = step+": "+e.Message, err
+	e.Message = step + ": " + e.Message
+	e.Err = err
 	return &e
 }

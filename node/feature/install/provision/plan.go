@@ -39,13 +39,15 @@ type work struct {
 
 // assess returns the work that a board needs, or an error if the board must not be changed.
 func assess(address string, f *facts, m release.Manifest) (work, error) {
-	if built, err := time.Parse(time.RFC3339, f.program.Built); err == nil && f.program.Version != m.Version && built.After(m.Time) {
+	built, parseErr := time.Parse(time.RFC3339, f.program.Built)
+	if parseErr == nil && f.program.Version != m.Version && built.After(m.Time) {
 		return work{}, api.Conflictf("the board has piccolo %s, and release %s is older", f.program.Version, m.Version).
 			WithHint("specify that release or a newer one with --release")
 	}
 	switch {
 	case f.member != nil && f.program.Version == "":
-		return work{}, api.Conflictf("the board is node %s of cluster %s, but /usr/local/bin/piccolo does not run", f.member.Name, f.member.Cluster).
+		return work{}, api.Conflictf("the board is node %s of cluster %s, but /usr/local/bin/piccolo does not run",
+			f.member.Name, f.member.Cluster).
 			WithHint("install the cluster's release on the board with install.sh")
 	case f.member != nil:
 		return work{}, nil
@@ -62,7 +64,8 @@ func assess(address string, f *facts, m release.Manifest) (work, error) {
 	}
 	if f.skew.Abs() > maxSkew {
 		return work{}, api.Unavailablef("the board's clock is %s this machine's", describeSkew(f.skew)).
-			WithHint("wait for the clock to synchronize, or set it: ssh -t %s sudo date -s @$(date +%%s)", sshAddress(address))
+			WithHint("wait for the clock to synchronize, or set it: ssh -t %s sudo date -s @$(date +%%s)",
+				sshAddress(address))
 	}
 	w := work{packages: f.missing}
 	var size int64
@@ -97,12 +100,15 @@ func checkSystem(f *facts) error {
 	switch {
 	case f.kernel != "Linux" || !f.systemd:
 		return api.Invalidf("%s is not Linux with systemd", system).WithHint(newer)
-	case f.podman > 0 && f.podman < minPodman, f.podman == 0 && debian && f.systemVersion > 0 && f.systemVersion < minDebian:
+	case f.podman > 0 && f.podman < minPodman,
+		f.podman == 0 && debian && f.systemVersion > 0 && f.systemVersion < minDebian:
 		return api.Invalidf("the Podman version in %s is older than %d.0", system, minPodman).WithHint(newer)
 	case len(f.missing) > 0 && !f.apt:
-		return api.Invalidf("Podman is missing, and %s has no apt-get", system).WithHint("install podman, netavark, aardvark-dns and nftables on the board")
+		return api.Invalidf("Podman is missing, and %s has no apt-get", system).
+			WithHint("install podman, netavark, aardvark-dns and nftables on the board")
 	case f.memory < minMemory:
-		return api.Invalidf("the board has %s of memory, and needs %s", units.BytesSize(float64(f.memory)), units.BytesSize(minMemory)).
+		return api.Invalidf("the board has %s of memory, and needs %s",
+			units.BytesSize(float64(f.memory)), units.BytesSize(minMemory)).
 			WithHint("reduce gpu_mem in config.txt, or use a board with more memory")
 	}
 	return nil
@@ -123,8 +129,10 @@ func chooseTarball(f *facts, m release.Manifest) (string, error) {
 	if f.bits == 32 && strings.HasSuffix(f.machine, "64") {
 		why = "it runs a 32-bit system on a 64-bit kernel"
 	}
-	return "", api.NotFoundf("the board needs the %s tarball (%s), which release %s does not include", arch, why, m.Version).
-		WithHint("put that tarball, "+release.ManifestFile+" and its signature next to this binary, or run `make release ARCH=%s`", strings.Join(append(slices.Sorted(maps.Keys(m.Tarballs)), arch), ","))
+	return "", api.NotFoundf("the board needs the %s tarball (%s), which release %s does not include",
+		arch, why, m.Version).
+		WithHint("put that tarball, "+release.ManifestFile+" and its signature next to this binary, "+
+			"or run `make release ARCH=%s`", strings.Join(append(slices.Sorted(maps.Keys(m.Tarballs)), arch), ","))
 }
 
 // checkSpace returns an error if the board would fail `piccolo check` after size more bytes are installed.
@@ -133,15 +141,21 @@ func checkSpace(f *facts, size int64) error {
 		path string
 		volume
 		need int64
-	}{{"/var/lib/containers", f.podmanDisk, minPodmanDisk}, {f.dataDir, f.dataDisk, minDataDisk}, {"/usr/local", f.systemDisk, 0}} {
+	}{
+		{"/var/lib/containers", f.podmanDisk, minPodmanDisk},
+		{f.dataDir, f.dataDisk, minDataDisk},
+		{"/usr/local", f.systemDisk, 0},
+	} {
 		if d.device == f.systemDisk.device {
 			d.need += size
 		}
 		if !d.writable {
-			return api.Unavailablef("%s is not writable", d.path).WithHint("run `dmesg` on the board to check whether the SD card is damaged or mounted read-only")
+			return api.Unavailablef("%s is not writable", d.path).
+				WithHint("run `dmesg` on the board to check whether the SD card is damaged or mounted read-only")
 		}
 		if d.free < d.need {
-			return api.Unavailablef("not enough disk space: %s has %s free, and needs %s", d.path, units.BytesSize(float64(d.free)), units.BytesSize(float64(d.need))).
+			return api.Unavailablef("not enough disk space: %s has %s free, and needs %s",
+				d.path, units.BytesSize(float64(d.free)), units.BytesSize(float64(d.need))).
 				WithHint("free some space, or use a larger SD card")
 		}
 	}
@@ -211,8 +225,10 @@ func refuseStrangers(boards []*candidate, clusterID string) {
 		}
 		m := c.member()
 		if m != nil && m.ClusterID != clusterID {
-			c.err = api.Conflictf("the board belongs to another cluster: it is node %s of %s (%s)", m.Name, m.Cluster, m.ClusterID).
-				WithHint("run `piccolo leave` on the board to remove it; to add boards to that cluster instead, list its master first and do not set a different --cluster")
+			c.err = api.Conflictf("the board belongs to another cluster: it is node %s of %s (%s)",
+				m.Name, m.Cluster, m.ClusterID).
+				WithHint("run `piccolo leave` on the board to remove it; " +
+					"to add boards to that cluster instead, list its master first and do not set a different --cluster")
 		}
 		for _, earlier := range boards[:i] {
 			switch {
@@ -220,7 +236,9 @@ func refuseStrangers(boards []*candidate, clusterID string) {
 			case c.facts.identity != "" && c.facts.identity == earlier.facts.identity:
 				c.refuse(api.Invalidf("this is the same board as %s", earlier.Address).WithHint("list it only once"))
 			case m != nil && earlier.member() != nil && m.ID == earlier.member().ID:
-				c.refuse(api.Conflictf("the SD card is a copy of the one in %s: both are node %s", earlier.Address, m.Name).WithHint("run `piccolo reset` on the copy"))
+				c.refuse(api.Conflictf("the SD card is a copy of the one in %s: both are node %s",
+					earlier.Address, m.Name).
+					WithHint("run `piccolo reset` on the copy"))
 			}
 		}
 	}
@@ -240,10 +258,12 @@ func assignNames(boards []*candidate, nodes []topology.Node) {
 	for _, c := range fresh {
 		hint := fmt.Sprintf("give the board a unique name: use NAME=%s, or set name: in the file", c.Address)
 		twin := slices.IndexFunc(fresh, func(o *candidate) bool { return o != c && o.Name == c.Name })
-		taken := slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.Name == c.Name || slices.Contains(n.FormerNames, c.Name) })
+		usesName := func(n topology.Node) bool { return n.Name == c.Name || slices.Contains(n.FormerNames, c.Name) }
+		taken := slices.ContainsFunc(nodes, usesName)
 		switch {
 		case unnamed[c] && (topology.ValidateName(c.Name) != nil || c.Name == "localhost"):
-			c.refuse(api.Invalidf("the host name %q is not a valid node name", topology.Shorten(c.facts.hostname)).WithHint("%s", hint))
+			c.refuse(api.Invalidf("the host name %q is not a valid node name", topology.Shorten(c.facts.hostname)).
+				WithHint("%s", hint))
 		case unnamed[c] && twin >= 0:
 			c.refuse(api.Conflictf("the name %s is also used by %s", c.Name, fresh[twin].Address).WithHint("%s", hint))
 		case taken && !c.facts.nodeKey: // with a key, the node may be this board after an interrupted join
@@ -265,11 +285,13 @@ func roleFor(b Board, masters, wanted int) topology.Role {
 // differences returns a warning for each requested setting that an existing node lacks. A run never changes a node.
 func differences(b Board, n topology.Node) (warnings []string) {
 	if b.Name != "" && b.Name != n.Name {
-		warnings = append(warnings, fmt.Sprintf("the node keeps its name: run `piccolo node rename %s %s` to change it", n.Name, b.Name))
+		warnings = append(warnings, fmt.Sprintf("the node keeps its name: run `piccolo node rename %s %s` to change it",
+			n.Name, b.Name))
 	}
 	if b.Role != "" && b.Role != n.Role {
 		verb := map[topology.Role]string{topology.RoleMaster: "promote", topology.RoleSub: "demote"}[b.Role]
-		warnings = append(warnings, fmt.Sprintf("the node remains a %s: run `piccolo node %s %s` to change its role", n.Role, verb, n.Name))
+		warnings = append(warnings, fmt.Sprintf("the node remains a %s: run `piccolo node %s %s` to change its role",
+			n.Role, verb, n.Name))
 	}
 	var labels []string
 	for key, value := range b.Labels {
@@ -277,8 +299,10 @@ func differences(b Board, n topology.Node) (warnings []string) {
 			labels = append(labels, key+"="+value)
 		}
 	}
-	if slices.Sort(labels); len(labels) > 0 {
-		warnings = append(warnings, fmt.Sprintf("the node keeps its labels: run `piccolo node label %s %s` to change them", n.Name, strings.Join(labels, " ")))
+	slices.Sort(labels)
+	if len(labels) > 0 {
+		warnings = append(warnings, fmt.Sprintf("the node keeps its labels: "+
+			"run `piccolo node label %s %s` to change them", n.Name, strings.Join(labels, " ")))
 	}
 	return warnings
 }

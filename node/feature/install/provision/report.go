@@ -89,7 +89,9 @@ func (r *run) report(boards []*target) Report {
 		report.Boards = append(report.Boards, r.outcome(b))
 	}
 	if report.FirstFailure() == nil && r.masters < r.opts.Masters {
-		report.Warnings = append(report.Warnings, fmt.Sprintf("the cluster has %d of %d masters, because existing nodes keep their roles: run `piccolo node promote NODE` to add one", r.masters, r.opts.Masters))
+		report.Warnings = append(report.Warnings, fmt.Sprintf("the cluster has %d of %d masters, "+
+			"because existing nodes keep their roles: run `piccolo node promote NODE` to add one",
+			r.masters, r.opts.Masters))
 	}
 	return report
 }
@@ -100,21 +102,28 @@ func (r *run) outcome(b *target) Outcome {
 		o.System = b.facts.system
 	}
 	if m := b.member(); m != nil {
-		o.Name, o.Role = m.Name, m.Role
+		o.Name = m.Name
+		o.Role = m.Role
 		if have, offered := b.facts.program.Version, r.opts.Release.Manifest.Version; b.err == nil && have != offered {
-			o.Warnings = append(o.Warnings, fmt.Sprintf("the node keeps piccolo %s: run `piccolo upgrade` to upgrade the cluster to %s", have, offered))
+			o.Warnings = append(o.Warnings, fmt.Sprintf("the node keeps piccolo %s: "+
+				"run `piccolo upgrade` to upgrade the cluster to %s", have, offered))
 		}
 	} else if offered := r.opts.Release.Manifest.Version; b.err == nil && r.version != "" && r.version != offered {
-		o.Warnings = append(o.Warnings, fmt.Sprintf("the board gets piccolo %s, but the masters run %s: run `piccolo upgrade` to bring all nodes to the same release", offered, r.version))
+		o.Warnings = append(o.Warnings, fmt.Sprintf("the board gets piccolo %s, but the masters run %s: "+
+			"run `piccolo upgrade` to bring all nodes to the same release", offered, r.version))
 	}
 	switch {
 	case b.node != nil:
-		o.State, o.Name, o.Role = StateReady, b.node.Name, b.node.Role
+		o.State = StateReady
+		o.Name = b.node.Name
+		o.Role = b.node.Role
 		o.Warnings = append(o.Warnings, differences(b.Board, *b.node)...)
 	case b.waits:
-		o.State, o.Role = StateWaiting, b.Role
+		o.State = StateWaiting
+		o.Role = b.Role
 	case b.err != nil && len(b.steps) == 0 && b.nodeID == "":
-		o.State, o.Role = StateRefused, ""
+		o.State = StateRefused
+		o.Role = ""
 	case b.err != nil:
 		o.State = StateFailed
 		if b.nodeID == "" {

@@ -124,9 +124,14 @@ func newRun(o Options) (r *run, listed []*target, closeAll func(), err error) {
 	r = &run{opts: o, terminal: &terminal{print: o.Progress}, tarballs: map[string]string{}, cluster: o.Join}
 	for i, b := range o.Boards {
 		conn := &connection{address: b.Address, options: o.SSH, socket: filepath.Join(dir, strconv.Itoa(i))}
-		listed = append(listed, &target{candidate: &candidate{Board: b}, shell: &shell{connection: conn}, prepared: make(chan struct{})})
+		listed = append(listed, &target{
+			candidate: &candidate{Board: b},
+			shell:     &shell{connection: conn},
+			prepared:  make(chan struct{}),
+		})
 	}
-	r.boards = lean.SortedStableFunc(slices.Values(listed), func(a, b *target) int { return masterOrder(a.Board, b.Board) })
+	byMasterOrder := func(a, b *target) int { return masterOrder(a.Board, b.Board) }
+	r.boards = lean.SortedStableFunc(slices.Values(listed), byMasterOrder)
 	return r, listed, func() {
 		for _, b := range r.boards {
 			b.shell.close()
@@ -143,11 +148,13 @@ func (o *Options) validate() error {
 	for _, b := range o.Boards {
 		roles[b.Role]++
 	}
-	named, open := roles[topology.RoleMaster], roles[""]
+	named := roles[topology.RoleMaster]
+	open := roles[""]
 	switch {
 	case o.Join != nil:
 	case named+open == 0:
-		return api.Invalidf("all boards have the role sub, but a cluster needs a master").WithHint("run `piccolo node add` to add boards to an existing cluster")
+		return api.Invalidf("all boards have the role sub, but a cluster needs a master").
+			WithHint("run `piccolo node add` to add boards to an existing cluster")
 	case o.Masters == 0:
 		o.Masters = max(named, 1)
 	case o.Masters < named:
@@ -156,7 +163,8 @@ func (o *Options) validate() error {
 		return api.Invalidf("--masters is %d, but only %d of the boards can be masters", o.Masters, named+open)
 	}
 	if _, err := exec.LookPath("ssh"); err != nil {
-		return api.Unavailablef("ssh is not installed on this machine").WithHint("install the OpenSSH client: apt-get install openssh-client")
+		return api.Unavailablef("ssh is not installed on this machine").
+			WithHint("install the OpenSSH client: apt-get install openssh-client")
 	}
 	return nil
 }
@@ -232,7 +240,8 @@ func (r *run) plan(ctx context.Context) {
 			if err := m.CheckMasters(r.version, nodes[i].Format); err != nil && c.member() == nil {
 				c.refuse(api.Conflictf("%w", err))
 			} else if c.err == nil && c.member() == nil && m.Version != r.version {
-				r.terminal.progress(c.Address, fmt.Sprintf("gets piccolo %s, but the masters run %s", m.Version, r.version))
+				message := fmt.Sprintf("gets piccolo %s, but the masters run %s", m.Version, r.version)
+				r.terminal.progress(c.Address, message)
 			}
 		}
 	}
@@ -262,9 +271,11 @@ func (r *run) findMaster(all []*candidate) {
 	silent := slices.IndexFunc(all[:r.opts.Masters], func(c *candidate) bool { return c.facts == nil })
 	switch {
 	case r.identity.ClusterID != "":
-		r.noFounding = api.Unavailablef("no master of cluster %s is available", r.identity.Cluster).WithHint("rerun the command when a master is available")
+		r.noFounding = api.Unavailablef("no master of cluster %s is available", r.identity.Cluster).
+			WithHint("rerun the command when a master is available")
 	case silent >= 0 && r.opts.KnowsClusters:
-		r.noFounding = api.Unavailablef("%s may already be the master of a cluster, so no new cluster is created", all[silent].Address).
+		r.noFounding = api.Unavailablef("%s may already be the master of a cluster, so no new cluster is created",
+			all[silent].Address).
 			WithHint("rerun the command when that board is available, or omit the board")
 	}
 }
@@ -325,11 +336,13 @@ func (r *run) carryOut(ctx context.Context) {
 			all.Go(func() { r.finish(ctx, b) })
 			continue
 		}
-		if <-b.prepared; b.err == nil && r.cluster == nil && r.noFounding == nil {
+		<-b.prepared
+		if b.err == nil && r.cluster == nil && r.noFounding == nil {
 			r.fail(b, r.found(ctx, b))
 		}
 		// A board that the user chose as a master counts even if it failed, so that no other board replaces it.
-		if r.finish(ctx, b); b.nodeID != "" || b.Role == topology.RoleMaster {
+		r.finish(ctx, b)
+		if b.nodeID != "" || b.Role == topology.RoleMaster {
 			r.masters++
 		}
 	}
@@ -356,7 +369,9 @@ func (r *run) finish(ctx context.Context, b *target) {
 
 func (r *run) wait(b *target) {
 	b.waits = true
-	b.err = cmp.Or[error](r.noFounding, api.Unavailablef("the cluster has no master yet").WithHint("rerun the command when a board can become the master"))
+	noMaster := api.Unavailablef("the cluster has no master yet").
+		WithHint("rerun the command when a board can become the master")
+	b.err = cmp.Or[error](r.noFounding, noMaster)
 }
 
 const foundStep = "create the cluster"
@@ -376,7 +391,8 @@ func (r *run) found(ctx context.Context, b *target) error {
 	if err == nil && unknown == nil && f.member != nil {
 		r.useMaster(b, f.member)
 	} else if unknown != nil || f.member != nil {
-		r.noFounding = api.Unavailablef("%s failed while creating the cluster", b.Address).WithHint("fix that board and rerun the command")
+		r.noFounding = api.Unavailablef("%s failed while creating the cluster", b.Address).
+			WithHint("fix that board and rerun the command")
 	}
 	return cmp.Or(err, unknown)
 }
@@ -400,7 +416,8 @@ func (r *run) rehearse() {
 		case founded:
 			b.steps = append(b.steps, joinStep(b.role))
 		case b.role == topology.RoleMaster && r.noFounding == nil:
-			b.steps, founded = append(b.steps, foundStep), true
+			b.steps = append(b.steps, foundStep)
+			founded = true
 		default:
 			r.wait(b)
 			continue
@@ -417,8 +434,10 @@ func (r *run) handOver(ctx context.Context, report *Report) {
 		if b.nodeID == "" || b.err != nil && b.shell != r.master.shell {
 			continue
 		}
-		if b.facts.identity != "" && b.facts.identity == ownIdentity() { // moving the key would silence its warning but leave it on the same SD card
-			report.Warnings = append(report.Warnings, b.Address+" is this machine: if "+b.facts.dataDir+"/recovery.key exists, move it off the board")
+		if b.facts.identity != "" && b.facts.identity == ownIdentity() {
+			// moving the key would silence its warning but leave it on the same SD card
+			report.Warnings = append(report.Warnings,
+				b.Address+" is this machine: if "+b.facts.dataDir+"/recovery.key exists, move it off the board")
 			continue
 		}
 		path, err := r.moveRecoveryKey(ctx, b)

@@ -115,7 +115,8 @@ func (sh *shell) ask(ctx context.Context, s script, answer any) error {
 // failure returns the problem document that piccolo wrote to stderr, or else the last lines of stderr, as an error.
 func (r result) failure() error {
 	var p api.Problem
-	if at := strings.LastIndex("\n"+r.stderr, "\n{"); at >= 0 && json.NewDecoder(strings.NewReader(r.stderr[at:])).Decode(&p) == nil && p.Detail != "" {
+	at := strings.LastIndex("\n"+r.stderr, "\n{")
+	if at >= 0 && json.NewDecoder(strings.NewReader(r.stderr[at:])).Decode(&p) == nil && p.Detail != "" {
 		return &api.Error{Kind: p.Kind, Message: p.Detail, Hint: p.Hint}
 	}
 	return api.Unavailablef("%s", cmp.Or(lastLines(r.stderr, 3), fmt.Sprintf("exit code %d", r.code)))
@@ -130,7 +131,9 @@ type passwords struct {
 // becomeRoot determines whether scripts need sudo and whether sudo needs a password.
 func (sh *shell) becomeRoot(ctx context.Context, p *passwords) error {
 	sh.sudo = ""
-	who, err := sh.do(ctx, script{text: `if [ "$(id -u)" = 0 ]; then echo root; elif command -v sudo >/dev/null; then echo sudo; fi`})
+	who, err := sh.do(ctx, script{
+		text: `if [ "$(id -u)" = 0 ]; then echo root; elif command -v sudo >/dev/null; then echo sudo; fi`,
+	})
 	switch who = strings.TrimSpace(who); {
 	case err != nil || who == "root":
 		return err
@@ -147,7 +150,11 @@ func (sh *shell) becomeRoot(ctx context.Context, p *passwords) error {
 		}
 	}
 	if p.ask == nil && len(p.known) == 0 {
-		return &api.Error{Kind: api.KindDenied, Message: "sudo requires a password", Hint: "run this in a terminal, or use --sudo-password-file FILE"}
+		return &api.Error{
+			Kind:    api.KindDenied,
+			Message: "sudo requires a password",
+			Hint:    "run this in a terminal, or use --sudo-password-file FILE",
+		}
 	}
 	for try := 0; p.ask != nil && try < passwordTries; try++ {
 		password, err := p.ask(ctx, sh.address)
@@ -162,7 +169,11 @@ func (sh *shell) becomeRoot(ctx context.Context, p *passwords) error {
 			return err
 		}
 	}
-	return &api.Error{Kind: api.KindDenied, Message: "sudo rejected the password", Hint: "use the password of the user on the board"}
+	return &api.Error{
+		Kind:    api.KindDenied,
+		Message: "sudo rejected the password",
+		Hint:    "use the password of the user on the board",
+	}
 }
 
 // trySudo tests a sudo command and password, and uses them from then on if they work. It returns an error if no
@@ -176,11 +187,15 @@ func (sh *shell) trySudo(ctx context.Context, sudo, password string) (bool, erro
 	case err != nil:
 		return false, err
 	case res.code == 0:
-		sh.sudo, sh.password = sudo, password
+		sh.sudo = sudo
+		sh.password = password
 		return true, nil
 	case strings.Contains(message, "password"), strings.Contains(message, "authentication"):
 		return false, nil
 	}
-	return false, &api.Error{Kind: api.KindDenied, Message: "the user is not allowed to use sudo: " + lastLines(res.stderr, 2),
-		Hint: "log in as root, or run as root on the board: adduser USER sudo"}
+	return false, &api.Error{
+		Kind:    api.KindDenied,
+		Message: "the user is not allowed to use sudo: " + lastLines(res.stderr, 2),
+		Hint:    "log in as root, or run as root on the board: adduser USER sudo",
+	}
 }

@@ -67,7 +67,8 @@ func (c *connection) open(ctx context.Context) error {
 		return err
 	}
 	ended := make(chan struct{})
-	c.stop, c.ended = stop, ended
+	c.stop = stop
+	c.ended = ended
 	go func() {
 		_ = cmd.Wait() // the reason is in stderr
 		close(ended)
@@ -102,11 +103,18 @@ func (c *connection) masterArgs(ctx context.Context) ([]string, error) {
 	cmd := sshCommand(ctx, slices.Concat([]string{"-G", "-T"}, c.options, target))
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	if err := cmd.Run(); err != nil {
-		return nil, api.Invalidf("ssh cannot read its configuration: %s", lastLines(err.Error()+"\n"+stderr.String(), 2))
+		return nil, api.Invalidf("ssh cannot read its configuration: %s",
+			lastLines(err.Error()+"\n"+stderr.String(), 2))
 	}
 	config := keyValues(stdout.String(), " ")
 	c.host = config["hostname"]
-	args := []string{"-N", "-T", "-S", c.socket, "-o", "ControlMaster=yes", "-o", "ControlPersist=no", "-o", "ClearAllForwardings=yes", "-o", "RemoteCommand=none"}
+	args := []string{
+		"-N", "-T", "-S", c.socket,
+		"-o", "ControlMaster=yes",
+		"-o", "ControlPersist=no",
+		"-o", "ClearAllForwardings=yes",
+		"-o", "RemoteCommand=none",
+	}
 	if config["forkafterauthentication"] == "yes" {
 		args = append(args, "-o", "ForkAfterAuthentication=no")
 	}
@@ -159,19 +167,30 @@ func loginError(system, address, stderr string) error {
 	message := strings.TrimPrefix(lastLines(stderr, 2), "ssh: ")
 	switch {
 	case strings.Contains(stderr, "IDENTIFICATION HAS CHANGED"):
-		return &api.Error{Kind: api.KindDenied, Err: errHostKey, Message: "the host key has changed",
-			Hint: "if you rewrote the SD card, run `ssh-keygen -R HOST` to remove the old key; otherwise a different machine is using this address"}
+		return &api.Error{
+			Kind:    api.KindDenied,
+			Err:     errHostKey,
+			Message: "the host key has changed",
+			Hint: "if you rewrote the SD card, run `ssh-keygen -R HOST` to remove the old key; " +
+				"otherwise a different machine is using this address",
+		}
 	case strings.Contains(stderr, "Host key verification failed"):
 		return &api.Error{Kind: api.KindDenied, Err: errHostKey, Message: "the host key is unknown",
 			Hint: "run this in a terminal, where ssh can ask for confirmation, or log in manually once"}
 	case strings.Contains(stderr, "Permission denied"), strings.Contains(stderr, "Too many authentication failures"):
-		return &api.Error{Kind: api.KindDenied, Message: "the login was refused: " + lastLines(stderr, 1),
-			Hint: "check the user name, run `ssh-copy-id` to install your key on the board, or select another key with -i FILE"}
+		return &api.Error{
+			Kind:    api.KindDenied,
+			Message: "the login was refused: " + lastLines(stderr, 1),
+			Hint: "check the user name, run `ssh-copy-id` to install your key on the board, " +
+				"or select another key with -i FILE",
+		}
 	case system == "darwin" && strings.Contains(stderr, "No route to host"):
-		const hint = "allow your terminal in System Settings > Privacy & Security > Local Network, and check that %s is powered on"
+		const hint = "allow your terminal in System Settings > Privacy & Security > Local Network, " +
+			"and check that %s is powered on"
 		return api.Unavailablef("ssh cannot connect: %s", message).WithHint(hint, address)
 	}
-	return api.Unavailablef("ssh cannot connect: %s", message).WithHint("check that %s is powered on and has SSH enabled", address)
+	return api.Unavailablef("ssh cannot connect: %s", message).
+		WithHint("check that %s is powered on and has SSH enabled", address)
 }
 
 // result holds the exit code and output of a remote command.
@@ -183,9 +202,13 @@ type result struct {
 // run runs a command in the board's login shell. onLine, if not nil, is called for each line of stderr as it arrives.
 func (c *connection) run(ctx context.Context, command string, stdin io.Reader, onLine func(string)) (result, error) {
 	// If the socket is gone, ssh would open a new connection. ProxyCommand=false makes it fail instead.
-	cmd := sshCommand(ctx, []string{"-F", os.DevNull, "-T", "-S", c.socket, "-o", "ProxyCommand=false", "--", "board", command})
-	stdout, stderr := output{}, output{onLine: onLine}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &stdout, &stderr
+	args := []string{"-F", os.DevNull, "-T", "-S", c.socket, "-o", "ProxyCommand=false", "--", "board", command}
+	cmd := sshCommand(ctx, args)
+	stdout := output{}
+	stderr := output{onLine: onLine}
+	cmd.Stdin = stdin
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
 	err := cmd.Run()
 	var exit *exec.ExitError
 	switch {
@@ -194,7 +217,8 @@ func (c *connection) run(ctx context.Context, command string, stdin io.Reader, o
 	case err != nil && !errors.As(err, &exit):
 		return result{}, err
 	case exit != nil && (exit.ExitCode() == sshFailed || !exit.Exited()):
-		return result{}, api.Unavailablef("%w", errDisconnected).WithHint("rerun the command when the board is reachable again")
+		return result{}, api.Unavailablef("%w", errDisconnected).
+			WithHint("rerun the command when the board is reachable again")
 	}
 	return result{cmd.ProcessState.ExitCode(), stdout.String(), stderr.String()}, nil
 }

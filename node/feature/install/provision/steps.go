@@ -66,7 +66,8 @@ func (r *run) prepareOnce(ctx context.Context, b *target) error {
 		if _, err := b.shell.do(ctx, script{text: packagesScript, args: packages, timeout: slowTimeout}); err != nil {
 			e := api.Classify(during("install packages", err))
 			if e.Hint == "" && ctx.Err() == nil {
-				e.Hint = "check that the board can reach its package mirror; see /run/piccolo-apt.log on the board for apt's output"
+				e.Hint = "check that the board can reach its package mirror; " +
+					"see /run/piccolo-apt.log on the board for apt's output"
 			}
 			return e
 		}
@@ -83,7 +84,8 @@ func (r *run) prepareOnce(ctx context.Context, b *target) error {
 	reboot, err := b.check(ctx, true)
 	if err == nil && b.Storage != "" && b.storage(ctx, storage.DoVerify) != nil {
 		r.step(b, storageStep(b))
-		reboot, err = true, b.storage(ctx, storage.DoMove)
+		reboot = true
+		err = b.storage(ctx, storage.DoMove)
 	}
 	if err != nil || !reboot {
 		return err
@@ -104,7 +106,8 @@ func (r *run) prepareOnce(ctx context.Context, b *target) error {
 // storage runs a step of moving the board's storage. A starting piccolo-storage.service may still be copying.
 func (b *target) storage(ctx context.Context, do string) error {
 	const text = `systemctl start piccolo-storage.service 2>/dev/null || :; piccolo -o json "$@"`
-	_, err := b.shell.do(ctx, script{text: text, args: []string{storage.Command, storage.Step{Do: do, Disk: b.Storage}.String()}, timeout: slowTimeout})
+	step := storage.Step{Do: do, Disk: b.Storage}
+	_, err := b.shell.do(ctx, script{text: text, args: []string{storage.Command, step.String()}, timeout: slowTimeout})
 	return during("move the storage", err)
 }
 
@@ -134,7 +137,8 @@ func packagesStep(b *target) string { return "install " + strings.Join(b.work.pa
 
 func (r *run) installStep(b *target) string {
 	m := r.opts.Release.Manifest
-	return fmt.Sprintf("copy and install piccolo %s for %s (%s)", m.Version, b.work.arch, units.BytesSize(float64(m.Tarballs[b.work.arch].Size)))
+	size := units.BytesSize(float64(m.Tarballs[b.work.arch].Size))
+	return fmt.Sprintf("copy and install piccolo %s for %s (%s)", m.Version, b.work.arch, size)
 }
 
 func (r *run) install(ctx context.Context, b *target) error {
@@ -144,7 +148,13 @@ func (r *run) install(ctx context.Context, b *target) error {
 	}
 	defer file.Close()
 	t := r.opts.Release.Manifest.Tarballs[b.work.arch]
-	_, err = b.shell.do(ctx, script{text: unpackScript, args: []string{t.Digest, strconv.FormatInt(t.UnpackedSize>>10, 10)}, stdin: file, timeout: slowTimeout})
+	unpackedKiB := strconv.FormatInt(t.UnpackedSize>>10, 10)
+	_, err = b.shell.do(ctx, script{
+		text:    unpackScript,
+		args:    []string{t.Digest, unpackedKiB},
+		stdin:   file,
+		timeout: slowTimeout,
+	})
 	return err
 }
 
@@ -168,26 +178,32 @@ func judgeCheck(results []readiness.Result, mayReboot bool) (reboot bool, err er
 	for _, res := range results {
 		switch {
 		case res.Severity != readiness.SeverityError:
-		case slices.Contains([]string{"hostname", "ports"}, res.Check): // init and join check these with the node's name and role
+		case slices.Contains([]string{"hostname", "ports"}, res.Check):
+			// init and join check these with the node's name and role
 		case res.RebootNeeded && res.Fix == "" && mayReboot:
 			reboot = true
 		default:
-			found, fixes = append(found, res.Check+": "+res.Found), append(fixes, res.Mend)
+			found = append(found, res.Check+": "+res.Found)
+			fixes = append(fixes, res.Mend)
 		}
 	}
 	if len(found) > 0 {
-		return false, api.Unavailablef("the board is not ready: %s", strings.Join(found, "; ")).WithHint("%s", strings.Join(fixes, "; "))
+		return false, api.Unavailablef("the board is not ready: %s", strings.Join(found, "; ")).
+			WithHint("%s", strings.Join(fixes, "; "))
 	}
 	return reboot, nil
 }
 
 func (b *target) reboot(ctx context.Context) error {
-	if _, err := b.shell.do(ctx, script{text: ": >" + rebootFlag + " && sync && systemctl reboot"}); err != nil && !errors.Is(err, errDisconnected) {
+	rebootScript := script{text: ": >" + rebootFlag + " && sync && systemctl reboot"}
+	if _, err := b.shell.do(ctx, rebootScript); err != nil && !errors.Is(err, errDisconnected) {
 		return err
 	}
 	_, err := backoff.Retry(ctx, func() (string, error) {
 		b.shell.awaitEnd(ctx, time.Minute) // the next script then reconnects
-		out, err := b.shell.do(ctx, script{text: "if [ -e " + rebootFlag + " ]; then echo the board did not reboot >&2; exit 1; fi; timeout 60 systemctl is-system-running --wait || :"})
+		out, err := b.shell.do(ctx, script{
+			text: "if [ -e " + rebootFlag + " ]; then echo the board did not reboot >&2; exit 1; fi; timeout 60 systemctl is-system-running --wait || :",
+		})
 		if b.shell.gone != nil {
 			return "", backoff.Permanent(err)
 		}
@@ -207,7 +223,8 @@ func (r *run) relogin(ctx context.Context, b *target) error {
 		return struct{}{}, err
 	}, backoff.WithBackOff(backoff.NewConstantBackOff(reloginPause)), backoff.WithMaxElapsedTime(reloginTimeout))
 	if err != nil && !errors.Is(err, errHostKey) && ctx.Err() == nil {
-		return api.Unavailablef("the board is still unreachable after %.0f minutes: %s", reloginTimeout.Minutes(), api.Classify(err).Message).
+		return api.Unavailablef("the board is still unreachable after %.0f minutes: %s",
+			reloginTimeout.Minutes(), api.Classify(err).Message).
 			WithHint("check whether its address has changed, and rerun the command when it is reachable")
 	}
 	return err
@@ -237,7 +254,11 @@ func (r *run) enrol(ctx context.Context, b *target, token string, args ...string
 // join enrolls a board with a dedicated token and deletes the token afterward.
 func (r *run) join(ctx context.Context, b *target, role topology.Role) error {
 	r.step(b, joinStep(role))
-	token, err := r.cluster.CreateToken(ctx, api.TokenRequest{Role: role, TTL: topology.Duration(joinTimeout + 5*time.Minute), Description: "for " + b.Name})
+	token, err := r.cluster.CreateToken(ctx, api.TokenRequest{
+		Role:        role,
+		TTL:         topology.Duration(joinTimeout + 5*time.Minute),
+		Description: "for " + b.Name,
+	})
 	if err != nil {
 		return during("create a join token", err)
 	}
@@ -260,11 +281,15 @@ func (r *run) awaitReady(ctx context.Context, b *target) error {
 		}
 		i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == b.nodeID })
 		if i < 0 {
-			return topology.Node{}, backoff.Permanent(api.Conflictf("this node was removed from the cluster").WithHint("run `piccolo leave` on the board to clear its state"))
+			removed := api.Conflictf("this node was removed from the cluster").
+				WithHint("run `piccolo leave` on the board to clear its state")
+			return topology.Node{}, backoff.Permanent(removed)
 		}
 		n := nodes[i]
 		if n.Status != topology.StatusReady && n.Status != topology.StatusMaintenance {
-			return n, api.Unavailablef("node %s is %s", n.Name, strings.TrimSpace(n.Status.Word()+" "+n.Reasons.String())).WithHint("run `piccolo node show %s` for details", n.Name)
+			return n, api.Unavailablef("node %s is %s", n.Name,
+				strings.TrimSpace(n.Status.Word()+" "+n.Reasons.String())).
+				WithHint("run `piccolo node show %s` for details", n.Name)
 		}
 		return n, nil
 	}, backoff.WithBackOff(backoff.NewConstantBackOff(500*time.Millisecond)), backoff.WithMaxElapsedTime(readyTimeout))

@@ -66,7 +66,13 @@ func Upgrade(ctx context.Context, o Options, flags []string) ([]Upgraded, error)
 				return done, during(b.Address, err)
 			}
 		}
-		done = append(done, Upgraded{b.Address, b.member().Name, b.member().Role, b.facts.program.Version, o.Release.Manifest.Version})
+		done = append(done, Upgraded{
+			Address: b.Address,
+			Name:    b.member().Name,
+			Role:    b.member().Role,
+			From:    b.facts.program.Version,
+			To:      o.Release.Manifest.Version,
+		})
 	}
 	return done, nil
 }
@@ -81,9 +87,11 @@ func (r *run) assessUpgrade(b, first *target) (err error) {
 	case b.member() == nil:
 		return api.Conflictf("the board is not in a cluster").WithHint("run `piccolo node add` to install it")
 	case b.facts.upgrading:
-		return api.Conflictf("an upgrade of the board is in progress").WithHint("wait a few minutes for it to finish, then rerun the command")
+		return api.Conflictf("an upgrade of the board is in progress").
+			WithHint("wait a few minutes for it to finish, then rerun the command")
 	case b.member().ClusterID != first.member().ClusterID:
-		return api.Conflictf("the board belongs to a different cluster than %s", first.Address).WithHint("upgrade one cluster at a time")
+		return api.Conflictf("the board belongs to a different cluster than %s", first.Address).
+			WithHint("upgrade one cluster at a time")
 	}
 	if _, err := assess(b.Address, b.facts, m); err != nil || b.facts.program.Version == m.Version {
 		return err
@@ -100,7 +108,8 @@ func (r *run) assessUpgrade(b, first *target) (err error) {
 
 // awaitMasters waits until all masters are available and returns the leader. It queries a master if one is listed.
 func (r *run) awaitMasters(ctx context.Context, boards []*target) (leader string, err error) {
-	b := boards[max(0, slices.IndexFunc(boards, func(b *target) bool { return b.member().Role == topology.RoleMaster }))]
+	isMaster := func(b *target) bool { return b.member().Role == topology.RoleMaster }
+	b := boards[max(0, slices.IndexFunc(boards, isMaster))]
 	return backoff.Retry(ctx, func() (string, error) {
 		var nodes []topology.Node
 		var status api.Status
@@ -108,8 +117,10 @@ func (r *run) awaitMasters(ctx context.Context, boards []*target) (leader string
 			return "", during("list the masters through "+b.Address, err)
 		}
 		for _, n := range nodes {
-			if n.Role == topology.RoleMaster && (n.Lost() || n.Seat != topology.SeatVoter && n.Seat != topology.SeatStandby) {
-				return "", api.Unavailablef("master %s is unavailable", n.Name).WithHint("rerun the command when the master is available")
+			seated := n.Seat == topology.SeatVoter || n.Seat == topology.SeatStandby
+			if n.Role == topology.RoleMaster && (n.Lost() || !seated) {
+				return "", api.Unavailablef("master %s is unavailable", n.Name).
+					WithHint("rerun the command when the master is available")
 			}
 		}
 		return status.Self.Leader, nil
@@ -125,7 +136,8 @@ func (r *run) upgrade(ctx context.Context, b *target, flags []string) error {
 	}
 	defer file.Close()
 	args := append([]string{set.Manifest.Tarballs[b.work.arch].File, string(set.Raw), string(set.Signature)}, flags...)
-	if _, err := b.shell.do(ctx, script{text: upgradeScript, args: args, stdin: file, timeout: upgradeTimeout}); err != nil {
+	install := script{text: upgradeScript, args: args, stdin: file, timeout: upgradeTimeout}
+	if _, err := b.shell.do(ctx, install); err != nil {
 		return err
 	}
 	r.step(b, "runs "+set.Manifest.Version)

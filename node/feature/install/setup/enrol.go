@@ -73,22 +73,34 @@ func (e *enrolment) key() (*pki.Identity, error) {
 }
 
 // register requests admission and waits for an administrator's approval. It retries if the master restarts.
-func (e *enrolment) register(ctx context.Context, identity *pki.Identity, report readiness.Report) (workload.Admission, error) {
+func (e *enrolment) register(
+	ctx context.Context,
+	identity *pki.Identity,
+	report readiness.Report,
+) (workload.Admission, error) {
 	e.m.ID = identity.ID()
-	waiting, busy, began := false, false, time.Now()
+	waiting := false
+	busy := false
+	began := time.Now()
 	link := &masterLink{address: e.opts.Master, config: e.tls}
 	defer func() {
 		if err := link.close(); err != nil {
 			e.opts.Logger.Debug("close connection", "error", err)
 		}
 	}()
-	wait := &backoff.ExponentialBackOff{InitialInterval: 500 * time.Millisecond, RandomizationFactor: 0.5, Multiplier: 1.5, MaxInterval: 10 * time.Second}
+	wait := &backoff.ExponentialBackOff{
+		InitialInterval:     500 * time.Millisecond,
+		RandomizationFactor: 0.5,
+		Multiplier:          1.5,
+		MaxInterval:         10 * time.Second,
+	}
 	a, err := backoff.Retry(ctx, func() (workload.Admission, error) {
 		a, err := e.ask(ctx, link, identity, report)
 		switch {
 		case err == nil && a.Status == topology.StatusPending:
 			if !waiting {
-				e.opts.Progress("waiting for an administrator: run `piccolo node approve "+cmp.Or(a.Name, e.m.Name)+"` on a master", true)
+				name := cmp.Or(a.Name, e.m.Name)
+				e.opts.Progress("waiting for an administrator: run `piccolo node approve "+name+"` on a master", true)
 			}
 			waiting = true
 			return a, &backoff.RetryAfterError{Duration: max(a.RetryAfter, time.Second)}
@@ -104,13 +116,19 @@ func (e *enrolment) register(ctx context.Context, identity *pki.Identity, report
 		return a, backoff.Permanent(err)
 	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(0))
 	if err != nil && waiting && ctx.Err() != nil {
-		return a, fmt.Errorf("wait for approval: %w; the request is still pending: run `piccolo join` again to resume", ctx.Err())
+		return a, fmt.Errorf("wait for approval: %w; the request is still pending: run `piccolo join` again to resume",
+			ctx.Err())
 	}
 	return a, err
 }
 
 // ask sends one registration request and records whether the master may now know this board's key.
-func (e *enrolment) ask(ctx context.Context, link *masterLink, identity *pki.Identity, report readiness.Report) (workload.Admission, error) {
+func (e *enrolment) ask(
+	ctx context.Context,
+	link *masterLink,
+	identity *pki.Identity,
+	report readiness.Report,
+) (workload.Admission, error) {
 	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
 	defer cancel()
 	conn, err := link.get(ctx)
@@ -146,7 +164,8 @@ func transient(err error) bool {
 	}
 	var network *net.OpError
 	// A master that stops during the handshake causes ErrNotPiccolo.
-	return errors.As(err, &network) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, io.EOF) || errors.Is(err, pki.ErrNotPiccolo)
+	return errors.As(err, &network) || errors.Is(err, context.DeadlineExceeded) ||
+		errors.Is(err, io.EOF) || errors.Is(err, pki.ErrNotPiccolo)
 }
 
 // masterLink is a connection to a master that is opened on demand.

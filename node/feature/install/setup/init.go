@@ -95,7 +95,11 @@ func initialize(ctx context.Context, o InitOptions) (res InitResult, err error) 
 // createFirst runs the readiness checks, calls create to set this board up as the first node of a cluster, and returns
 // the checks' warnings. It clears the data directory before create and again after a failure, except for the files in
 // keep.
-func (o InitOptions) createFirst(ctx context.Context, keep []string, create func(InitOptions, *datadir.Dir, datadir.Membership) error) (warned []string, err error) {
+func (o InitOptions) createFirst(
+	ctx context.Context,
+	keep []string,
+	create func(InitOptions, *datadir.Dir, datadir.Membership) error,
+) (warned []string, err error) {
 	m, err := o.membership()
 	if err != nil {
 		return nil, err
@@ -178,7 +182,8 @@ func (o InitOptions) membership() (datadir.Membership, error) {
 func warnings(report readiness.Report, name string, advertise netip.AddrPort) []string {
 	out := preflight.Warnings(report)
 	if advertise.IsValid() && !isOurs(advertise.Addr()) {
-		out = append(out, fmt.Sprintf("no interface of this machine has the address %s: other nodes can use it only if a router forwards it (see: ip address)", advertise.Addr()))
+		out = append(out, fmt.Sprintf("no interface of this machine has the address %s: "+
+			"other nodes can use it only if a router forwards it (see: ip address)", advertise.Addr()))
 	}
 	return append(out, exposed(name, advertise)...)
 }
@@ -202,11 +207,17 @@ func found(dir *datadir.Dir, o InitOptions, m datadir.Membership) (InitResult, e
 	if err != nil {
 		return InitResult{}, err
 	}
-	m.Fingerprint, m.ClusterID = ca.Fingerprint(), clusterbackup.ClusterIDOf(ca.Fingerprint())
+	m.Fingerprint = ca.Fingerprint()
+	m.ClusterID = clusterbackup.ClusterIDOf(ca.Fingerprint())
 	if m.ID, err = ownCertificate(dir, ca, m, o.CertificateLifetime); err != nil {
 		return InitResult{}, err
 	}
-	seed.Cluster = topology.ClusterTopology{ID: m.ClusterID, Name: m.Cluster, Type: topology.TypeBasic, Config: topology.DefaultConfig()}
+	seed.Cluster = topology.ClusterTopology{
+		ID:     m.ClusterID,
+		Name:   m.Cluster,
+		Type:   topology.TypeBasic,
+		Config: topology.DefaultConfig(),
+	}
 	seed.Cluster.Config.LogStorage = topology.LogStorageAuto
 	if seed.Node, err = o.firstNode(m, clock.Now()); err != nil {
 		return InitResult{}, err
@@ -222,46 +233,73 @@ func found(dir *datadir.Dir, o InitOptions, m datadir.Membership) (InitResult, e
 
 func resultOf(dir *datadir.Dir, m datadir.Membership, join auth.Token, warnings []string) InitResult {
 	return InitResult{
-		NodeID: m.ID, Name: m.Name, Cluster: m.Cluster, ClusterID: m.ClusterID, API: m.Masters[0], Fingerprint: m.Fingerprint,
-		JoinToken: join.Reveal(), JoinCommand: "piccolo join " + m.Masters[0] + " --token " + join.Reveal(),
-		AdminToken: dir.Join(datadir.AdminTokenFile), RecoveryKey: dir.Join(datadir.RecoveryKeyFile),
-		Warnings: append([]string{}, warnings...),
+		NodeID:      m.ID,
+		Name:        m.Name,
+		Cluster:     m.Cluster,
+		ClusterID:   m.ClusterID,
+		API:         m.Masters[0],
+		Fingerprint: m.Fingerprint,
+		JoinToken:   join.Reveal(),
+		JoinCommand: "piccolo join " + m.Masters[0] + " --token " + join.Reveal(),
+		AdminToken:  dir.Join(datadir.AdminTokenFile),
+		RecoveryKey: dir.Join(datadir.RecoveryKeyFile),
+		Warnings:    append([]string{}, warnings...),
 	}
 }
 
-// clockWarning returns a warning if the clock is not trusted. Correcting the clock later fixes everything except the first
-// join token, whose expiry is based on the wrong time.
+// clockWarning returns a warning if the clock is not trusted. Correcting the clock later fixes everything except the
+// first join token, whose expiry is based on the wrong time.
 func clockWarning(clock *pki.Clock, join auth.JoinRecord) []string {
 	doubt := clock.Doubt()
 	if doubt == "" {
 		return nil
 	}
-	return []string{fmt.Sprintf("clock: the time %s is not trusted: %s. If it is wrong, set it (`timedatectl set-ntp true` or `date -s`) and replace the join token, which would be valid until %s: `piccolo token create`, `piccolo token rm %s`",
+	return []string{fmt.Sprintf("clock: the time %s is not trusted: %s. "+
+		"If it is wrong, set it (`timedatectl set-ntp true` or `date -s`) and replace the join token, "+
+		"which would be valid until %s: `piccolo token create`, `piccolo token rm %s`",
 		clock.Now().UTC().Format(time.DateTime+" UTC"), doubt, join.ExpiresAt.UTC().Format(time.DateOnly), join.ID)}
 }
 
-// createKeys writes a CA, the store, gossip and recovery keys and an administrator's token to dir. It returns a join token,
-// and a seed with the records for all of them. origin describes the tokens.
-func createKeys(dir *datadir.Dir, cluster string, clock *pki.Clock, origin string) (ca *pki.CA, join auth.Token, seed master.Seed, err error) {
+// createKeys writes a CA, the store, gossip and recovery keys and an administrator's token to dir. It returns a join
+// token, and a seed with the records for all of them. origin describes the tokens.
+func createKeys(
+	dir *datadir.Dir,
+	cluster string,
+	clock *pki.Clock,
+	origin string,
+) (ca *pki.CA, join auth.Token, seed master.Seed, err error) {
 	if ca, err = pki.NewCA(cluster, clock); err != nil {
 		return nil, join, seed, err
 	}
-	now, keyring := clock.Now(), gossip.Keyring{Primary: gossip.NewKey()}
-	admin, user, adminErr := auth.NewAPIToken(auth.APIOptions{Fingerprint: ca.Fingerprint(), Now: now, Description: origin})
-	join, record, joinErr := auth.NewJoinToken(auth.JoinOptions{Fingerprint: ca.Fingerprint(), Now: now, Description: origin})
+	now := clock.Now()
+	keyring := gossip.Keyring{Primary: gossip.NewKey()}
+	admin, user, adminErr := auth.NewAPIToken(auth.APIOptions{
+		Fingerprint: ca.Fingerprint(),
+		Now:         now,
+		Description: origin,
+	})
+	join, record, joinErr := auth.NewJoinToken(auth.JoinOptions{
+		Fingerprint: ca.Fingerprint(),
+		Now:         now,
+		Description: origin,
+	})
 	recovery, err := clusterbackup.NewKey(cluster, ca.Fingerprint(), now)
 	if err := cmp.Or(err, adminErr, joinErr); err != nil {
 		return nil, join, seed, err
 	}
 	root := auth.Creator{User: "root"}
-	user.CreatedBy, record.CreatedBy = root, root
+	user.CreatedBy = root
+	record.CreatedBy = root
 	seed = master.Seed{
 		AdminUser: user, JoinToken: record, Keyring: masterconn.WireKeyring(keyring),
 		Recovery: workload.RecoveryKey{Recipient: recovery.Recipient(), CreatedAt: recovery.Created},
 	}
 	return ca, join, seed, cmp.Or(
-		ca.Save(dir.Path()), store.CreateKeyFile(dir.Join(datadir.StoreKeyFile)), dir.Write(datadir.GossipFile, keyring.Encode()),
-		dir.Write(datadir.AdminTokenFile, []byte(admin.Reveal()+"\n")), dir.Write(datadir.RecoveryKeyFile, recovery.Encode()))
+		ca.Save(dir.Path()),
+		store.CreateKeyFile(dir.Join(datadir.StoreKeyFile)),
+		dir.Write(datadir.GossipFile, keyring.Encode()),
+		dir.Write(datadir.AdminTokenFile, []byte(admin.Reveal()+"\n")),
+		dir.Write(datadir.RecoveryKeyFile, recovery.Encode()))
 }
 
 // ownCertificate creates the first master's key and signs its certificate.
@@ -284,7 +322,12 @@ func certify(identity *pki.Identity, ca *pki.CA, m datadir.Membership, lifetime 
 		return fmt.Errorf("address %q: %w", m.Address, err)
 	}
 	chain, err := ca.SignNode(csr, pki.NodeProfile{
-		ID: identity.ID(), Role: m.Role, IPs: []netip.Addr{addr}, DNSNames: []string{m.Name}, Lifetime: lifetime, Until: until,
+		ID:       identity.ID(),
+		Role:     m.Role,
+		IPs:      []netip.Addr{addr},
+		DNSNames: []string{m.Name},
+		Lifetime: lifetime,
+		Until:    until,
 	})
 	if err != nil {
 		return err
@@ -295,8 +338,19 @@ func certify(identity *pki.Identity, ca *pki.CA, m datadir.Membership, lifetime 
 // firstNode returns the record of a new cluster's master.
 func (o InitOptions) firstNode(m datadir.Membership, now time.Time) (n topology.Node, err error) {
 	n = topology.Node{
-		ID: m.ID, Name: m.Name, IP: m.Address, Role: m.Role, Seat: topology.SeatVoter, CreatedAt: now, Labels: o.labels(), Version: o.Version, Format: topology.Format,
-		Platform: machine.Platform(), GossipPort: m.GossipPort, APIPort: m.APIPort, MachineID: machine.ID(),
+		ID:         m.ID,
+		Name:       m.Name,
+		IP:         m.Address,
+		Role:       m.Role,
+		Seat:       topology.SeatVoter,
+		CreatedAt:  now,
+		Labels:     o.labels(),
+		Version:    o.Version,
+		Format:     topology.Format,
+		Platform:   machine.Platform(),
+		GossipPort: m.GossipPort,
+		APIPort:    m.APIPort,
+		MachineID:  machine.ID(),
 	}
 	if n, err = topology.Apply(n, topology.SignalRequested, nil, now); err != nil {
 		return n, err

@@ -135,7 +135,8 @@ func join(ctx context.Context, o JoinOptions) (_ JoinResult, err error) {
 // from the current one instead of ignoring it.
 func (o JoinOptions) again(known datadir.Membership) (JoinResult, error) {
 	refuse := func(what string, asked any) (JoinResult, error) {
-		return JoinResult{}, fmt.Errorf("%w: it is %s, a %s of cluster %s at %s, and cannot change its %s to %v without leaving first",
+		return JoinResult{}, fmt.Errorf("%w: it is %s, a %s of cluster %s at %s, "+
+			"and cannot change its %s to %v without leaving first",
 			datadir.ErrMember, known.Name, known.Role, known.Cluster, known.Address, what, asked)
 	}
 	switch {
@@ -146,17 +147,32 @@ func (o JoinOptions) again(known datadir.Membership) (JoinResult, error) {
 	case o.Advertise.IsValid() && o.Advertise.Addr().String() != known.Address:
 		return refuse("address", o.Advertise.Addr())
 	}
-	return JoinResult{NodeID: known.ID, Name: known.Name, Cluster: known.Cluster, Role: known.Role, Master: o.Master, Already: true, Warnings: []string{}}, nil
+	return JoinResult{
+		NodeID:   known.ID,
+		Name:     known.Name,
+		Cluster:  known.Cluster,
+		Role:     known.Role,
+		Master:   o.Master,
+		Already:  true,
+		Warnings: []string{},
+	}, nil
 }
 
 // membership validates the options before anything is written or dialed.
 func (o *JoinOptions) membership() (auth.Token, datadir.Membership, error) {
-	m := datadir.Membership{Name: o.Name, Role: cmp.Or(o.Role, topology.RoleSub), Fixed: o.Advertise.IsValid(), Link: o.Link}
+	m := datadir.Membership{
+		Name:  o.Name,
+		Role:  cmp.Or(o.Role, topology.RoleSub),
+		Fixed: o.Advertise.IsValid(),
+		Link:  o.Link,
+	}
 	if err := o.Validate(); err != nil {
 		return auth.Token{}, m, err
 	}
 	d := o.WithDefaults()
-	m.APIPort, m.GossipPort, m.EtcdPeerPort = d.APIPort, d.GossipPort, d.EtcdPeerPort
+	m.APIPort = d.APIPort
+	m.GossipPort = d.GossipPort
+	m.EtcdPeerPort = d.EtcdPeerPort
 	if !m.Role.Valid() {
 		return auth.Token{}, m, topology.Invalidf("invalid role %q: must be sub or master", m.Role)
 	}
@@ -230,7 +246,8 @@ func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
 	}
 	if e.m.Link == "" && e.roundTrip > farRoundTrip {
 		e.m.Link = string(gossip.ProfileWAN)
-		e.opts.Progress(fmt.Sprintf("the master is %d ms away: using the wan link profile", e.roundTrip.Milliseconds()), true)
+		message := fmt.Sprintf("the master is %d ms away: using the wan link profile", e.roundTrip.Milliseconds())
+		e.opts.Progress(message, true)
 	}
 	e.opts.Progress("checking this board", false)
 	report, err := e.gate(ctx, masterTime)
@@ -242,7 +259,14 @@ func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
 	if err != nil {
 		return JoinResult{}, err
 	}
-	res := JoinResult{NodeID: e.m.ID, Name: e.m.Name, Cluster: e.m.Cluster, Role: e.m.Role, Master: e.opts.Master, Warnings: warnings(report, e.m.Name, e.opts.Advertise)}
+	res := JoinResult{
+		NodeID:   e.m.ID,
+		Name:     e.m.Name,
+		Cluster:  e.m.Cluster,
+		Role:     e.m.Role,
+		Master:   e.opts.Master,
+		Warnings: warnings(report, e.m.Name, e.opts.Advertise),
+	}
 	res.Warnings = append(res.Warnings, clearLeftovers(ctx, e.opts.Options, e.m.ClusterID)...)
 	if admission.Plan.Network != nil {
 		if found, err := preflight.Overlap(admission.Plan.Network.Range); err == nil && found != "" {
@@ -253,7 +277,8 @@ func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
 		res.Warnings = append(res.Warnings, apart)
 	}
 	if err := e.probeGossip(ctx, admission); err != nil {
-		res.Warnings = append(res.Warnings, fmt.Sprintf("cannot reach the master with UDP gossip: %v (open port %d, UDP and TCP, in both directions)", err, e.opts.GossipPort))
+		res.Warnings = append(res.Warnings, fmt.Sprintf("cannot reach the master with UDP gossip: %v "+
+			"(open port %d, UDP and TCP, in both directions)", err, e.opts.GossipPort))
 	}
 	return res, nil
 }
@@ -264,8 +289,10 @@ func (e *enrolment) reachable() error {
 	if e.m.Role != topology.RoleMaster || e.m.Fixed || !e.seen.IsValid() || isOurs(e.seen.Addr().Unmap()) {
 		return nil
 	}
-	return topology.Invalidf("a board behind a router cannot be a master, because other nodes cannot reach it (the master sees it as %s): "+
-		"join it as a sub, or forward its ports and specify the router's address with --advertise", e.seen.Addr().Unmap())
+	return topology.Invalidf("a board behind a router cannot be a master, because other nodes cannot reach it "+
+		"(the master sees it as %s): "+
+		"join it as a sub, or forward its ports and specify the router's address with --advertise",
+		e.seen.Addr().Unmap())
 }
 
 // meet discovers masters if none was specified, and returns the time of the first one that proves it belongs to the
@@ -390,13 +417,31 @@ func (e *enrolment) gate(ctx context.Context, masterTime time.Time) (readiness.R
 func (e *enrolment) registration(ctx context.Context, report readiness.Report) workload.Registration {
 	host, _ := os.Hostname()
 	r := workload.Registration{
-		NodeID: e.m.ID, Name: e.m.Name, Hostname: host, IP: e.m.Address, Role: e.m.Role, Token: e.token.Reveal(),
-		Resources: agent.Resources(ctx, e.opts.DataDir), Platform: machine.Platform(), Labels: e.opts.Labels, Version: e.opts.Version, Format: topology.Format, MachineID: machine.ID(),
-		GossipPort: e.m.GossipPort, APIPort: e.m.APIPort, Time: e.clock.Now(), Hardware: machine.Hardware(),
+		NodeID:     e.m.ID,
+		Name:       e.m.Name,
+		Hostname:   host,
+		IP:         e.m.Address,
+		Role:       e.m.Role,
+		Token:      e.token.Reveal(),
+		Resources:  agent.Resources(ctx, e.opts.DataDir),
+		Platform:   machine.Platform(),
+		Labels:     e.opts.Labels,
+		Version:    e.opts.Version,
+		Format:     topology.Format,
+		MachineID:  machine.ID(),
+		GossipPort: e.m.GossipPort,
+		APIPort:    e.m.APIPort,
+		Time:       e.clock.Now(),
+		Hardware:   machine.Hardware(),
 	}
 	for _, res := range report.Results {
 		if res.Severity.Bad() {
-			r.Readiness = append(r.Readiness, workload.Finding{Check: res.Check, Severity: workload.Severity(res.Severity), Found: res.Found, Mend: res.Mend})
+			r.Readiness = append(r.Readiness, workload.Finding{
+				Check:    res.Check,
+				Severity: workload.Severity(res.Severity),
+				Found:    res.Found,
+				Mend:     res.Mend,
+			})
 		}
 	}
 	return r
@@ -427,7 +472,10 @@ func (e *enrolment) keep(ctx context.Context, identity *pki.Identity, a workload
 	if err := files.Wait(); err != nil {
 		return err
 	}
-	e.m.Name, e.m.Cluster, e.m.ClusterID, e.m.Fingerprint = a.Name, a.View.ClusterName, a.View.ClusterID, e.token.Fingerprint
+	e.m.Name = a.Name
+	e.m.Cluster = a.View.ClusterName
+	e.m.ClusterID = a.View.ClusterID
+	e.m.Fingerprint = e.token.Fingerprint
 	e.m.Masters = []string{e.opts.Master}
 	if own, err := netmon.Places(); err == nil { // on error, the daemon records the interface at its first start
 		if i := slices.IndexFunc(own, func(p netmon.Place) bool { return p.Addr.String() == e.m.Address }); i >= 0 {
@@ -453,7 +501,8 @@ func (e *enrolment) becomeMaster(ctx context.Context, identity *pki.Identity, a 
 	if len(masters) == 0 {
 		masters = []string{e.opts.Master}
 	}
-	return masterconn.JoinStore(ctx, e.dir, source, e.clock, masters, workload.HostPort(e.m.Address, e.m.EtcdPeerPort), false)
+	peerAddress := workload.HostPort(e.m.Address, e.m.EtcdPeerPort)
+	return masterconn.JoinStore(ctx, e.dir, source, e.clock, masters, peerAddress, false)
 }
 
 // probeGossip sends a UDP probe to another master. It skips lost masters, which would not respond on any network.
@@ -477,7 +526,12 @@ func (e *enrolment) probeGossip(ctx context.Context, a workload.Admission) error
 		}
 		port := uint16(e.m.GossipPort)
 		return gossip.Probe(ctx, gossip.Options{
-			ID: e.m.ID, Bind: machine.AnyAddress(port), Advertise: netip.AddrPortFrom(own, port), Keyring: keyring, Profile: profile, Network: e.opts.Network,
+			ID:        e.m.ID,
+			Bind:      machine.AnyAddress(port),
+			Advertise: netip.AddrPortFrom(own, port),
+			Keyring:   keyring,
+			Profile:   profile,
+			Network:   e.opts.Network,
 		}, netip.AddrPortFrom(addr, uint16(n.GossipPort)), n.ID)
 	}
 	return nil

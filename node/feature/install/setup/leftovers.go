@@ -28,9 +28,11 @@ func clearLeftovers(ctx context.Context, o config.Options, cluster string) []str
 	removed, err := removeForeign(ctx, o, cluster)
 	switch {
 	case err != nil:
-		return []string{fmt.Sprintf("containers or networks of a former cluster may remain and block new apps: %v (see: podman ps -a --filter label=%s)", err, workload.LabelCluster)}
+		return []string{fmt.Sprintf("containers or networks of a former cluster may remain and block new apps: %v "+
+			"(see: podman ps -a --filter label=%s)", err, workload.LabelCluster)}
 	case removed > 0:
-		return []string{fmt.Sprintf("removed the containers of a former cluster (%d); their volumes were kept (see: podman volume ls)", removed)}
+		return []string{fmt.Sprintf("removed the containers of a former cluster (%d); their volumes were kept "+
+			"(see: podman volume ls)", removed)}
 	}
 	return nil
 }
@@ -57,7 +59,8 @@ func removeForeign(ctx context.Context, o config.Options, cluster string) (int, 
 		if foreign(c.Labels) {
 			removed++
 			removing.Go(func() error {
-				_ = engine.Stop(ctx, c.ID, max(c.StopTimeout, leftoverGrace)) // Remove kills a container that did not stop
+				// Remove kills a container that did not stop.
+				_ = engine.Stop(ctx, c.ID, max(c.StopTimeout, leftoverGrace))
 				return engine.Remove(ctx, c.ID, true, false)
 			})
 		}

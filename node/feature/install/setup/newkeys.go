@@ -51,10 +51,10 @@ type NewKeysResult struct {
 	OldRecoveryKey string `json:"old_recovery_key_file,omitempty"`
 }
 
-// NewKeys replaces the CA, the store, gossip and recovery keys and all credentials of this master's cluster, and makes this
-// node its only master. The cluster and the nodes keep their IDs. The old CA cannot vouch for its successor, so each other
-// node must then run Join with Rekey. NewKeys starts nothing. If it fails or is interrupted, the node has either all the old
-// keys or all the new ones.
+// NewKeys replaces the CA, the store, gossip and recovery keys and all credentials of this master's cluster, and makes
+// this node its only master. The cluster and the nodes keep their IDs. The old CA cannot vouch for its successor, so
+// each other node must then run Join with Rekey. NewKeys starts nothing. If it fails or is interrupted, the node has
+// either all the old keys or all the new ones.
 func NewKeys(ctx context.Context, o NewKeysOptions) (NewKeysResult, error) {
 	o.Options = o.WithDefaults()
 	r := &replacement{opts: o, res: NewKeysResult{Nodes: []string{}, Masters: []string{}, Secrets: []string{}}}
@@ -73,7 +73,11 @@ func NewKeys(ctx context.Context, o NewKeysOptions) (NewKeysResult, error) {
 }
 
 // switchKeys stops the daemon and runs prepare in a [datadir.Dir.Switch]. prepare changes the membership that it gets.
-func switchKeys(ctx context.Context, o NewKeysOptions, prepare func(ctx context.Context, dir, next *datadir.Dir, m *datadir.Membership) error) (err error) {
+func switchKeys(
+	ctx context.Context,
+	o NewKeysOptions,
+	prepare func(ctx context.Context, dir, next *datadir.Dir, m *datadir.Membership) error,
+) (err error) {
 	if o.Stop != nil {
 		if err := o.Stop(ctx); err != nil {
 			return err
@@ -90,8 +94,8 @@ func switchKeys(ctx context.Context, o NewKeysOptions, prepare func(ctx context.
 			err = prepare(ctx, dir, next, &m)
 		}
 		if err == nil {
-			// The disk service has connections that the old CA authenticated, and its sandbox would not hide the new files.
-			// The daemon starts it again.
+			// The disk service has connections that the old CA authenticated, and its sandbox would not hide the new
+			// files. The daemon starts it again.
 			o.Progress("switching to the new keys")
 			err = server.Stop(ctx, dir.Path())
 		}
@@ -137,7 +141,8 @@ func (r *replacement) prepare(ctx context.Context, dir, next *datadir.Dir, m *da
 	r.opts.Progress("encrypting the store")
 	// With the margin, the new epoch stays the newest if a master with the old keys is recovered by mistake.
 	last := workload.Epoch{Number: m.Epoch.Known().Number + failover.EpochMargin, Gaps: m.Epoch.Gaps}
-	m.Peers, from.MinRevision = nil, failover.RevisionAbove(last.Number)
+	m.Peers = nil
+	from.MinRevision = failover.RevisionAbove(last.Number)
 	o := failover.StoreOptions(next, *m, sealer, r.opts.Logger)
 	restored, err := store.Restore(ctx, from, o)
 	if err != nil {
@@ -155,36 +160,44 @@ func (r *replacement) prepare(ctx context.Context, dir, next *datadir.Dir, m *da
 		return err
 	}
 	for _, n := range rekeyed.Others {
-		if r.res.Nodes = append(r.res.Nodes, n.Name); n.Role != topology.RoleMaster {
+		r.res.Nodes = append(r.res.Nodes, n.Name)
+		if n.Role != topology.RoleMaster {
 			continue
 		}
-		if r.res.Masters = append(r.res.Masters, n.Name); leads(ctx, old, oldClock, *m, n) {
+		r.res.Masters = append(r.res.Masters, n.Name)
+		if hasQuorum(ctx, old, oldClock, *m, n) {
 			return api.Conflictf("master %s has a quorum without this node", n.Name).WithHint("run it on %s", n.Name)
 		}
 	}
 	if r.res.OldRecoveryKey, err = keepRecoveryKey(dir, m.Fingerprint); err != nil {
 		return err
 	}
-	m.Fingerprint, m.Masters = ca.Fingerprint(), []string{workload.HostPort(m.Address, m.APIPort)}
+	m.Fingerprint = ca.Fingerprint()
+	m.Masters = []string{workload.HostPort(m.Address, m.APIPort)}
 	m.BeginEpoch(last, restored.From, restored.Revision, "keys replaced on "+m.Name, clock.Now())
 	root := auth.Principal{Kind: auth.KindLocal, ID: m.ID, Role: m.Role}
 	m.Audit = &auth.AuditEntry{
 		At: clock.Now(), Principal: root.String(), User: root.User(), From: m.Name,
 		Action: auth.SelfWrite.String(), Operation: "replace keys", Resource: m.ID, Outcome: auth.OutcomeOK,
 	}
-	r.res.InitResult, r.res.Secrets = resultOf(dir, *m, join, clockWarning(clock, seed.JoinToken)), append(r.res.Secrets, rekeyed.Secrets...)
+	r.res.InitResult = resultOf(dir, *m, join, clockWarning(clock, seed.JoinToken))
+	r.res.Secrets = append(r.res.Secrets, rekeyed.Secrets...)
 	r.res.JoinCommand += " --rekey"
 	return nil
 }
 
-// wholeStore returns the source for a copy of this master's store. It fails unless that store has every acknowledged write
-// and the other masters cannot go on without it: they would grant leases to the nodes that still have the old keys.
+// wholeStore returns the source for a copy of this master's store. It fails unless that store has every acknowledged
+// write and the other masters cannot go on without it: they would grant leases to the nodes that still have the old
+// keys.
 func wholeStore(ctx context.Context, dir *datadir.Dir, m datadir.Membership) (from store.RestoreFrom, _ error) {
 	sealer, err := store.LoadKeyFile(dir.Join(datadir.StoreKeyFile))
 	if err != nil {
 		return from, err
 	}
-	snapshots, err := store.NewSnapshotStore(store.SnapshotStoreOptions{Dir: dir.Join(datadir.SnapshotsDir), Sealer: sealer})
+	snapshots, err := store.NewSnapshotStore(store.SnapshotStoreOptions{
+		Dir:    dir.Join(datadir.SnapshotsDir),
+		Sealer: sealer,
+	})
 	if err != nil {
 		return from, err
 	}
@@ -192,27 +205,39 @@ func wholeStore(ctx context.Context, dir *datadir.Dir, m datadir.Membership) (fr
 	switch {
 	case err != nil:
 		return from, err
-	case m.Begin != nil || m.Damage != "" || max(m.StoreEpoch, 1) < m.Epoch.Known().Number || left.Way != store.WayOwn || !left.Complete:
-		return from, api.Conflictf("this master's store is damaged or out of date").WithHint("run `piccolo status`, and try again when the store has recovered")
+	case m.Begin != nil, m.Damage != "",
+		max(m.StoreEpoch, 1) < m.Epoch.Known().Number, // the store is from an earlier epoch
+		left.Way != store.WayOwn, !left.Complete:
+		return from, api.Conflictf("this master's store is damaged or out of date").
+			WithHint("run `piccolo status`, and try again when the store has recovered")
 	case !slices.Contains(left.Voters, m.ID):
 		return from, api.Conflictf("this master is a standby, and may lack the latest changes").
-			WithHint("run it on the leader, which `piccolo node ls` shows; if the leader is lost, run `piccolo recover` here first")
+			WithHint("run it on the leader, which `piccolo node ls` shows; " +
+				"if the leader is lost, run `piccolo recover` here first")
 	case len(left.Voters) > 2:
 		return from, api.Conflictf("%d masters vote, so the others could go on with the old keys", len(left.Voters)).
-			WithHint("leave at most two: `piccolo node rm` a stolen master, and `piccolo node demote` others; without a quorum, run `piccolo recover` first")
+			WithHint("leave at most two: `piccolo node rm` a stolen master, and `piccolo node demote` others; " +
+				"without a quorum, run `piccolo recover` first")
 	}
 	return store.RestoreFrom{Directory: dir.Join(datadir.EtcdDir), Sealer: sealer}, nil
 }
 
-// leads reports whether another master has a quorum, as it does if it was recovered while this one was off.
-func leads(ctx context.Context, identity *pki.Identity, clock *pki.Clock, m datadir.Membership, other topology.Node) bool {
+// hasQuorum reports whether another master has a quorum, as it does if it was recovered while this one was off.
+func hasQuorum(
+	ctx context.Context,
+	identity *pki.Identity,
+	clock *pki.Clock,
+	m datadir.Membership,
+	other topology.Node,
+) bool {
 	ctx, cancel := context.WithTimeout(ctx, pki.DialTimeout)
 	defer cancel()
 	source, err := pki.NewSource(identity, clock)
 	if err != nil {
 		return false
 	}
-	link, err := masterconn.New(masterconn.Options{Member: m, Source: source, Clock: clock}).Dial(ctx, workload.HostPort(other.IP, other.APIPort))
+	dialer := masterconn.New(masterconn.Options{Member: m, Source: source, Clock: clock})
+	link, err := dialer.Dial(ctx, workload.HostPort(other.IP, other.APIPort))
 	if err != nil {
 		return false
 	}
@@ -221,8 +246,8 @@ func leads(ctx context.Context, identity *pki.Identity, clock *pki.Clock, m data
 	return err == nil && s.Quorum
 }
 
-// keepRecoveryKey copies a recovery key that the new one would overwrite, and returns the path of the copy. It may be the
-// only key for the older backups.
+// keepRecoveryKey copies a recovery key that the new one would overwrite, and returns the path of the copy. It may be
+// the only key for the older backups.
 func keepRecoveryKey(dir *datadir.Dir, fingerprint string) (string, error) {
 	key, err := dir.Read(datadir.RecoveryKeyFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -231,5 +256,9 @@ func keepRecoveryKey(dir *datadir.Dir, fingerprint string) (string, error) {
 		return "", err
 	}
 	name := filepath.Join(datadir.OldKeysDir, fmt.Sprintf("recovery-%.12s.key", fingerprint))
-	return dir.Join(name), cmp.Or(os.MkdirAll(dir.Join(datadir.OldKeysDir), 0o700), dir.Write(name, key), disk.SyncDir(dir.Path()))
+	return dir.Join(name), cmp.Or(
+		os.MkdirAll(dir.Join(datadir.OldKeysDir), 0o700),
+		dir.Write(name, key),
+		disk.SyncDir(dir.Path()),
+	)
 }

@@ -14,7 +14,9 @@ func exposed(name string, advertise netip.AddrPort) []string {
 	if !a.IsValid() {
 		return nil
 	}
-	return []string{fmt.Sprintf("this machine has the public address %s, so every port that an app publishes is reachable from the internet (to limit them, run on a master: piccolo node set %s --ports 80,443, or --ports none)", a, name)}
+	return []string{fmt.Sprintf("this machine has the public address %s, "+
+		"so every port that an app publishes is reachable from the internet (to limit them, run on a master: "+
+		"piccolo node set %s --ports 80,443, or --ports none)", a, name)}
 }
 
 // publicAddress returns the advertised address or a local IPv4 address if it is public, and the zero value otherwise.

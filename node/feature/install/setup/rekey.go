@@ -35,25 +35,43 @@ func rekey(ctx context.Context, o JoinOptions) (JoinResult, error) {
 		return o.again(m)
 	}
 	o.Options = o.WithDefaults()
-	m.Role, m.APIPort = topology.RoleSub, 0
+	m.Role = topology.RoleSub
+	m.APIPort = 0
 	e := &enrolment{opts: o, m: m, token: token}
 	a, err := e.readmit(ctx)
 	if err != nil {
 		return JoinResult{}, err
 	}
-	switching := NewKeysOptions{Options: o.Options, Stop: o.Stop, Progress: func(step string) { o.Progress(step, false) }}
+	switching := NewKeysOptions{
+		Options:  o.Options,
+		Stop:     o.Stop,
+		Progress: func(step string) { o.Progress(step, false) },
+	}
 	err = switchKeys(ctx, switching, func(_ context.Context, _, next *datadir.Dir, m *datadir.Membership) error {
 		identity, err := pki.LoadIdentity(next.Path())
 		keyring, keyringErr := masterconn.GossipKeyring(a.Keyring)
 		if err := cmp.Or(err, keyringErr); err != nil {
 			return err
 		}
-		m.Role, m.APIPort, m.EtcdPeerPort, m.Peers, m.Pending = topology.RoleSub, 0, 0, nil, datadir.Pending{}
-		m.Fingerprint, m.Masters = token.Fingerprint, []string{e.opts.Master}
+		m.Role = topology.RoleSub
+		m.APIPort = 0
+		m.EtcdPeerPort = 0
+		m.Peers = nil
+		m.Pending = datadir.Pending{}
+		m.Fingerprint = token.Fingerprint
+		m.Masters = []string{e.opts.Master}
 		m.Follow(a.View.Epoch)
-		return cmp.Or(identity.SaveCertificate(a.Certificate, e.pinned.CAPEM()), next.Write(datadir.GossipFile, keyring.Encode()))
+		return cmp.Or(identity.SaveCertificate(a.Certificate, e.pinned.CAPEM()),
+			next.Write(datadir.GossipFile, keyring.Encode()))
 	})
-	return JoinResult{NodeID: m.ID, Name: a.Name, Cluster: m.Cluster, Role: m.Role, Master: e.opts.Master, Warnings: []string{}}, err
+	return JoinResult{
+		NodeID:   m.ID,
+		Name:     a.Name,
+		Cluster:  m.Cluster,
+		Role:     m.Role,
+		Master:   e.opts.Master,
+		Warnings: []string{},
+	}, err
 }
 
 // readmit gets a certificate of the token's CA for the key of a node that its cluster already knows.
@@ -83,10 +101,13 @@ func (e *enrolment) readmit(ctx context.Context) (a workload.Admission, err erro
 	switch {
 	case errors.Is(err, topology.ErrRemoved):
 		return a, api.Conflictf("%w", err).WithHint(asNew)
-	case err != nil && r.Token == "" && api.Classify(err).Kind == api.KindUnauthenticated, err == nil && a.View.ClusterID != e.m.ClusterID:
-		return a, api.Conflictf("the token's cluster does not know this node").WithHint("use a token of cluster %s; %s", e.m.Cluster, asNew)
+	case err != nil && r.Token == "" && api.Classify(err).Kind == api.KindUnauthenticated,
+		err == nil && a.View.ClusterID != e.m.ClusterID:
+		return a, api.Conflictf("the token's cluster does not know this node").
+			WithHint("use a token of cluster %s; %s", e.m.Cluster, asNew)
 	case err == nil && !a.View.Epoch.Newer(e.m.Epoch):
-		return a, api.Conflictf("the token's keys are older than this node's").WithHint("use the token that the latest `piccolo recover --new-keys` printed")
+		return a, api.Conflictf("the token's keys are older than this node's").
+			WithHint("use the token that the latest `piccolo recover --new-keys` printed")
 	}
 	return a, err
 }

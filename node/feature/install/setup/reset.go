@@ -50,8 +50,8 @@ func Reset(ctx context.Context, o config.Options) (err error) {
 	return nil
 }
 
-// Clear removes the node's data and the cluster network from this machine. It unmounts protected volumes and keeps their
-// images.
+// Clear removes the node's data and the cluster network from this machine. It unmounts protected volumes and keeps
+// their images.
 func Clear(ctx context.Context, o config.Options, dir *datadir.Dir) error {
 	err := server.Stop(ctx, dir.Path())
 	if len(o.Tunnel) > 0 {

@@ -26,7 +26,8 @@ func ResetClock(ctx context.Context, o config.Options, stop func(context.Context
 	o = o.WithDefaults()
 	m, err := datadir.ReadMembership(o.DataDir)
 	if err == nil && m.Role != topology.RoleMaster {
-		err = api.Conflictf("this node is a sub").WithHint("run it on the masters; a sub follows them if its own clock is right")
+		err = api.Conflictf("this node is a sub").
+			WithHint("run it on the masters; a sub follows them if its own clock is right")
 	}
 	clock, clockErr := systemClock(o)
 	if err := cmp.Or(err, clockErr); err != nil {
@@ -55,7 +56,8 @@ func ResetClock(ctx context.Context, o config.Options, stop func(context.Context
 func systemClock(o config.Options) (*pki.Clock, error) {
 	clock, err := pki.NewClock(pki.ClockOptions{Build: o.BuildTime, Wall: o.Wall, Synced: func() bool { return true }})
 	if err == nil && !clock.Trusted() {
-		err = api.Conflictf("this node's clock is wrong").WithHint("set it first, with `timedatectl set-ntp true` or `date -s`")
+		err = api.Conflictf("this node's clock is wrong").
+			WithHint("set it first, with `timedatectl set-ntp true` or `date -s`")
 	}
 	return clock, err
 }
@@ -77,7 +79,8 @@ func redate(ctx context.Context, dir *datadir.Dir, ca *pki.CA, clock *pki.Clock,
 		}
 		if !clock.Trusted() {
 			return api.Conflictf("the master at %s has a later time, which this node would adopt again", address).
-				WithHint("if this node's clock is right, run `systemctl stop piccolo` on all masters, and then this command on each")
+				WithHint("if this node's clock is right, run `systemctl stop piccolo` on all masters, " +
+					"and then this command on each")
 		}
 	}
 	var until time.Time

@@ -115,7 +115,8 @@ func (r *restoration) run(ctx context.Context) (RestoreResult, error) {
 	if r.ca, err = loadBackupCA(r.dir.Path(), r.clock, r.info.Fingerprint); err != nil {
 		return RestoreResult{}, err
 	}
-	r.m.Cluster, r.m.Fingerprint = r.info.Cluster, r.info.Fingerprint
+	r.m.Cluster = r.info.Cluster
+	r.m.Fingerprint = r.info.Fingerprint
 	if r.m.ID, err = ownCertificate(r.dir, r.ca, r.m, r.opts.CertificateLifetime); err != nil {
 		return RestoreResult{}, err
 	}
@@ -125,7 +126,9 @@ func (r *restoration) run(ctx context.Context) (RestoreResult, error) {
 		return RestoreResult{}, err
 	}
 	r.m.ClusterID = revived.ClusterID // differs from the manifest's if the cluster has had new keys
-	r.m.BeginEpoch(workload.Epoch{Number: r.info.Epoch + failover.EpochMargin, Gaps: revived.Epoch.Gaps}, restored.From, restored.Revision, "restored from a backup of "+r.info.Time.UTC().Format(time.DateTime)+" UTC", r.clock.Now())
+	epoch := workload.Epoch{Number: r.info.Epoch + failover.EpochMargin, Gaps: revived.Epoch.Gaps}
+	reason := "restored from a backup of " + r.info.Time.UTC().Format(time.DateTime) + " UTC"
+	r.m.BeginEpoch(epoch, restored.From, restored.Revision, reason, r.clock.Now())
 	if err := errors.Join(r.clock.Save(), r.dir.Keep(r.m)); err != nil {
 		return RestoreResult{}, err
 	}
@@ -142,7 +145,12 @@ func (r *restoration) unpack(ctx context.Context) func(clusterbackup.Manifest, s
 		if name == clusterbackup.SnapshotName {
 			return writeSnapshot(ctx, r.dir.Join(datadir.RestoreFile), part)
 		}
-		file, known := map[string]string{clusterbackup.CACertName: pki.CACrtFile, clusterbackup.CAKeyName: pki.CAKeyFile, clusterbackup.StoreKeyName: datadir.StoreKeyFile, clusterbackup.GossipName: datadir.GossipFile}[name]
+		file, known := map[string]string{
+			clusterbackup.CACertName:   pki.CACrtFile,
+			clusterbackup.CAKeyName:    pki.CAKeyFile,
+			clusterbackup.StoreKeyName: datadir.StoreKeyFile,
+			clusterbackup.GossipName:   datadir.GossipFile,
+		}[name]
 		if !known {
 			return fmt.Errorf("the backup contains a part %q that this version does not support", name)
 		}
@@ -187,7 +195,11 @@ func (r *restoration) store(ctx context.Context) (store.Restored, master.Revived
 		return store.Restored{}, master.Revived{}, err
 	}
 	o := failover.StoreOptions(r.dir, r.m, sealer, r.opts.Logger)
-	restored, err := store.Restore(ctx, store.RestoreFrom{Snapshot: r.dir.Join(datadir.RestoreFile), MinRevision: failover.RevisionAbove(r.info.Epoch + failover.EpochMargin)}, o)
+	source := store.RestoreFrom{
+		Snapshot:    r.dir.Join(datadir.RestoreFile),
+		MinRevision: failover.RevisionAbove(r.info.Epoch + failover.EpochMargin),
+	}
+	restored, err := store.Restore(ctx, source, o)
 	if err != nil {
 		return restored, master.Revived{}, err
 	}
@@ -195,8 +207,18 @@ func (r *restoration) store(ctx context.Context) (store.Restored, master.Revived
 	err = withStore(ctx, o, func(ctx context.Context, member *store.Member) (err error) {
 		now := r.clock.Now()
 		revived, err = master.Revive(ctx, member, master.Revival{Now: now, Node: topology.Node{
-			ID: r.m.ID, Name: r.m.Name, IP: r.m.Address, Role: r.m.Role, CreatedAt: now, Labels: r.opts.labels(), Version: r.opts.Version, Format: topology.Format,
-			Platform: machine.Platform(), GossipPort: r.m.GossipPort, APIPort: r.m.APIPort, MachineID: machine.ID(),
+			ID:         r.m.ID,
+			Name:       r.m.Name,
+			IP:         r.m.Address,
+			Role:       r.m.Role,
+			CreatedAt:  now,
+			Labels:     r.opts.labels(),
+			Version:    r.opts.Version,
+			Format:     topology.Format,
+			Platform:   machine.Platform(),
+			GossipPort: r.m.GossipPort,
+			APIPort:    r.m.APIPort,
+			MachineID:  machine.ID(),
 		}})
 		return err
 	})
@@ -227,8 +249,17 @@ func withStore(ctx context.Context, o store.Options, edit func(context.Context, 
 
 func (r *restoration) result(restored store.Restored, revived master.Revived) RestoreResult {
 	res := RestoreResult{
-		NodeID: r.m.ID, Name: r.m.Name, Cluster: r.m.Cluster, ClusterID: r.m.ClusterID, API: r.m.Masters[0], Fingerprint: r.m.Fingerprint,
-		BackupTime: r.info.Time, Records: restored.Records, Epoch: r.m.Epoch.Number, Subs: knownNodes(revived.Subs), Masters: knownNodes(revived.Masters),
+		NodeID:      r.m.ID,
+		Name:        r.m.Name,
+		Cluster:     r.m.Cluster,
+		ClusterID:   r.m.ClusterID,
+		API:         r.m.Masters[0],
+		Fingerprint: r.m.Fingerprint,
+		BackupTime:  r.info.Time,
+		Records:     restored.Records,
+		Epoch:       r.m.Epoch.Number,
+		Subs:        knownNodes(revived.Subs),
+		Masters:     knownNodes(revived.Masters),
 	}
 	if n := revived.Replaced; n.ID != "" {
 		res.Replaced = &Known{n.ID, n.Name, n.IP}

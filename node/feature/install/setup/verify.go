@@ -34,7 +34,8 @@ func VerifyBackup(ctx context.Context, r io.Reader, key *clusterbackup.Key) (v V
 		v.Info, err = clusterbackup.Check(r)
 		return v, err
 	}
-	dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "piccolo-verify-") // mode 0700; /tmp may be in RAM
+	// mode 0700; /tmp may be in RAM
+	dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "piccolo-verify-")
 	if err != nil {
 		return v, fmt.Errorf("verify backup: %w", err)
 	}
@@ -56,7 +57,12 @@ func VerifyBackup(ctx context.Context, r io.Reader, key *clusterbackup.Key) (v V
 	if err != nil {
 		return v, err
 	}
-	for name, b := range map[string][]byte{pki.CACrtFile: parts.CACert, pki.CAKeyFile: parts.CAKey, datadir.StoreKeyFile: parts.StoreKey} {
+	keyFiles := map[string][]byte{
+		pki.CACrtFile:        parts.CACert,
+		pki.CAKeyFile:        parts.CAKey,
+		datadir.StoreKeyFile: parts.StoreKey,
+	}
+	for name, b := range keyFiles {
 		if err := os.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
 			return v, fmt.Errorf("verify backup: %w", err)
 		}
@@ -94,10 +100,12 @@ func (v *Verified) inside(ctx context.Context, dir string) error {
 	case err != nil:
 		return err
 	case info.Foreign > 0:
-		return fmt.Errorf("%w: its store key cannot decrypt %d of its %d records", clusterbackup.ErrDamaged, info.Foreign, info.Records)
+		return fmt.Errorf("%w: its store key cannot decrypt %d of its %d records",
+			clusterbackup.ErrDamaged, info.Foreign, info.Records)
 	case info.Revision != v.Revision:
 		return fmt.Errorf("%w: its store is at revision %d, not %d", clusterbackup.ErrDamaged, info.Revision, v.Revision)
 	}
-	v.Opened, v.Records = true, info.Records
+	v.Opened = true
+	v.Records = info.Records
 	return nil
 }
