@@ -29,7 +29,8 @@ const (
 // ValidatePassword rejects a password that is too short or too long. The error never quotes the password.
 func ValidatePassword(p Secret) error {
 	if utf8.RuneCountInString(p.Reveal()) < MinPassword || len(p) > MaxPassword {
-		return topology.Invalidf("a password must have at least %d characters and at most %d bytes", MinPassword, MaxPassword)
+		return topology.Invalidf("a password must have at least %d characters and at most %d bytes",
+			MinPassword, MaxPassword)
 	}
 	return nil
 }

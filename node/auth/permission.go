@@ -63,9 +63,11 @@ const (
 // Actions returns all actions in the order of the documentation.
 func Actions() []Action {
 	return []Action{
-		HealthRead, NodesRegister, NodesRead, NodesWrite, ContainersRead, LogsRead, ContainersExec, AppsRead, AppsWrite, ConfigsRead,
+		HealthRead, NodesRegister, NodesRead, NodesWrite,
+		ContainersRead, LogsRead, ContainersExec, AppsRead, AppsWrite, ConfigsRead,
 		AlertsWrite, AlertingRead, AlertingWrite, UsersRead, UsersWrite, AuditRead, EventsRead, MetricsRead,
-		TokensRead, TokensWrite, AdminsRead, AdminsWrite, TopologyRead, TopologyWrite, ImagesList, ImagesRead, ImagesPush, ImagesWrite,
+		TokensRead, TokensWrite, AdminsRead, AdminsWrite, TopologyRead, TopologyWrite,
+		ImagesList, ImagesRead, ImagesPush, ImagesWrite,
 		BackupsRead, BackupsWrite, UpgradesRead, UpgradesWrite, UpgradesTrust, MastersTalk, SelfRead, SelfWrite,
 	}
 }
@@ -117,7 +119,8 @@ var permissions = map[column]map[Action]grant{
 	// A sub accesses only its own resources. It receives what it needs about other nodes with its configuration.
 	{kind: KindNode, role: topology.RoleSub}: {
 		HealthRead: all, NodesRegister: all,
-		NodesRead: own, ContainersRead: own, LogsRead: own, ImagesList: all, ImagesRead: all, SelfRead: own, SelfWrite: own,
+		NodesRead: own, ContainersRead: own, LogsRead: own,
+		ImagesList: all, ImagesRead: all, SelfRead: own, SelfWrite: own,
 	},
 	// Masters coordinate through the store, so even a master's certificate cannot administer the cluster.
 	{kind: KindNode, role: topology.RoleMaster}: {

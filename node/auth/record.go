@@ -71,7 +71,8 @@ func (r JoinRecord) Use(nodeID string) (JoinRecord, error) {
 		return r, nil
 	}
 	if r.Once && r.UsedBy != "" {
-		return r, fmt.Errorf("check join token %s: %w (by node %s); create a new one with `piccolo card` or `piccolo token create`", r.ID, ErrTokenUsed, r.UsedBy)
+		return r, fmt.Errorf("check join token %s: %w (by node %s); "+
+			"create a new one with `piccolo card` or `piccolo token create`", r.ID, ErrTokenUsed, r.UsedBy)
 	}
 	r.Uses++
 	if r.Once {
@@ -100,7 +101,8 @@ func (o *JoinOptions) validate() error {
 	o.TTL = cmp.Or(o.TTL, DefaultJoinTTL)
 	switch {
 	case !o.Role.Valid() && o.Role != RoleCluster:
-		return fmt.Errorf("invalid option Role %.32q: must be %q, %q or %q", o.Role, topology.RoleMaster, topology.RoleSub, RoleCluster)
+		return fmt.Errorf("invalid option Role %.32q: must be %q, %q or %q",
+			o.Role, topology.RoleMaster, topology.RoleSub, RoleCluster)
 	case o.TTL < MinJoinTTL || o.TTL > MaxJoinTTL:
 		return fmt.Errorf("option TTL %v is not between %v and %v", o.TTL, MinJoinTTL, MaxJoinTTL)
 	case o.Now.IsZero():
@@ -148,9 +150,12 @@ func (r JoinRecord) Check(t Token, role topology.Role, now time.Time) error {
 	case !matches(t, KindJoin, r.ID, r.Hash):
 		return fmt.Errorf("check join token: %w", ErrTokenUnknown)
 	case !now.Before(r.ExpiresAt):
-		return fmt.Errorf("check join token %s: %w: it was valid until %s; create a new one with `piccolo token create`", r.ID, ErrTokenExpired, r.ExpiresAt.UTC().Format(time.RFC3339))
+		return fmt.Errorf("check join token %s: %w: it was valid until %s; "+
+			"create a new one with `piccolo token create`",
+			r.ID, ErrTokenExpired, r.ExpiresAt.UTC().Format(time.RFC3339))
 	case r.Role != role:
-		return fmt.Errorf("check join token %s: %w: it lets nodes join as %s, not as %.32s", r.ID, ErrTokenRole, r.Role, role)
+		return fmt.Errorf("check join token %s: %w: it lets nodes join as %s, not as %.32s",
+			r.ID, ErrTokenRole, r.Role, role)
 	}
 	return nil
 }

@@ -146,7 +146,8 @@ func splitToken(s string, want Kind) (Token, error) {
 		return Token{}, err
 	}
 	if i := strings.IndexAny(s, " \t\r\n"); i >= 0 {
-		return Token{}, fmt.Errorf("%w: space or line break at position %d (was it split across lines?)", ErrTokenCharacters, i+1)
+		return Token{}, fmt.Errorf("%w: space or line break at position %d (was it split across lines?)",
+			ErrTokenCharacters, i+1)
 	}
 	if !tokenCharacters.MatchString(s) {
 		return Token{}, fmt.Errorf("%w: only a-z, 0-9 and '.' are allowed", ErrTokenCharacters)
@@ -167,7 +168,8 @@ func checkKind(s string, want Kind) error {
 	case prefix == string(want):
 		return nil
 	case prefix == string(other):
-		return fmt.Errorf("%w: got %s, expected %s, which starts with %q", ErrTokenKind, other.article(), want.article(), string(want)+".")
+		return fmt.Errorf("%w: got %s, expected %s, which starts with %q",
+			ErrTokenKind, other.article(), want.article(), string(want)+".")
 	case !dotted && strings.HasPrefix(string(want), s):
 		return fmt.Errorf("%w: only the prefix is present", ErrTokenTruncated)
 	}

@@ -38,7 +38,8 @@ func (r Rights) Validate() error {
 	case !slices.Contains(Roles(), r.Role):
 		return topology.Invalidf("invalid role %.32q: must be viewer, operator, admin or metrics", r.Role)
 	case r.Role == RoleAdmin && len(r.Apps) > 0:
-		return topology.Invalidf("an admin has root access to every node and cannot be limited to apps: use the operator role")
+		return topology.Invalidf("an admin has root access to every node and cannot be limited to apps: " +
+			"use the operator role")
 	case r.Exec && r.Role != RoleOperator:
 		return topology.Invalidf("only an operator can be given exec")
 	case len(r.Apps) > maxApps:
@@ -77,7 +78,8 @@ type KeyRecord struct {
 // ValidateUserName checks the name of a user or key.
 func ValidateUserName(name string) error {
 	if name == "root" {
-		return topology.Invalidf("the name root is reserved for the nodes' local root user in the audit log: choose another name")
+		return topology.Invalidf("the name root is reserved for the nodes' local root user in the audit log: " +
+			"choose another name")
 	}
 	if err := topology.ValidateName(name); err != nil {
 		return topology.Invalidf("%w", err)
