@@ -132,7 +132,8 @@ type Secrets func(name string) (string, bool)
 // value.
 func (c Config) Validate(secrets Secrets) error {
 	if len(c.Channels) > maxChannels || len(c.Rules) > maxRules || len(c.Routes) > maxRoutes {
-		return topology.Invalidf("at most %d channels, %d rules and %d routes are allowed", maxChannels, maxRules, maxRoutes)
+		return topology.Invalidf("at most %d channels, %d rules and %d routes are allowed",
+			maxChannels, maxRules, maxRoutes)
 	}
 	errs := []error{between("gather", c.Gather, time.Second, 10*time.Minute)}
 	for i, ch := range c.Channels {
@@ -204,7 +205,11 @@ func (c Config) validateRoute(place string, r Route) error {
 		}
 		return nil
 	}
-	errs := []error{known(place+".channels", r.Channels), validateSeverity(place, r.Severity), validateLabels(place, r.Labels)}
+	errs := []error{
+		known(place+".channels", r.Channels),
+		validateSeverity(place, r.Severity),
+		validateLabels(place, r.Labels),
+	}
 	if len(r.Apps) > maxList {
 		return invalid(place+".apps", "too many apps: the limit is %d", maxList)
 	}
@@ -220,7 +225,8 @@ func (c Config) validateRoute(place string, r Route) error {
 		if e.After == 0 {
 			errs = append(errs, invalid(place+".escalate", "after is required, for example after: 30m"))
 		}
-		errs = append(errs, between(place+".escalate.after", e.After, time.Second, 7*24*time.Hour), known(place+".escalate.channels", e.Channels))
+		errs = append(errs, between(place+".escalate.after", e.After, time.Second, 7*24*time.Hour),
+			known(place+".escalate.channels", e.Channels))
 	}
 	return cmp.Or(errs...)
 }
@@ -255,7 +261,8 @@ func (ch Channel) validate(place string, secrets Secrets) error {
 	need, ok := channelTypes()[ch.Type]
 	switch {
 	case !ok:
-		return invalid(place+".type", "invalid type %.32q: must be email, webhook, ntfy, telegram, slack, mattermost, discord, matrix or gotify", ch.Type)
+		return invalid(place+".type", "invalid type %.32q: "+
+			"must be email, webhook, ntfy, telegram, slack, mattermost, discord, matrix or gotify", ch.Type)
 	case ch.URL == "" && need.url != "":
 		return invalid(place, "url is required, for example %s", need.url)
 	case ch.Secret == "" && need.secret != "":

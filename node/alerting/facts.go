@@ -10,7 +10,8 @@ import (
 )
 
 type (
-	// Facts is the environment of a rule's expressions. An unknown metric is NaN, so that threshold comparisons are false.
+	// Facts is the environment of a rule's expressions. An unknown metric is NaN, so that threshold comparisons are
+	// false.
 	Facts = rule.Cluster
 	// Node is a node as seen by rules.
 	Node = rule.Node
@@ -21,7 +22,12 @@ type (
 )
 
 // FactsOf converts the cluster state to Facts. stats is keyed by container ID, and is nil if usage was not collected.
-func FactsOf(nodes []topology.Node, apps []workload.AppStatus, instances []workload.InstanceStatus, stats map[string]workload.ContainerStats) Facts {
+func FactsOf(
+	nodes []topology.Node,
+	apps []workload.AppStatus,
+	instances []workload.InstanceStatus,
+	stats map[string]workload.ContainerStats,
+) Facts {
 	var f Facts
 	nan := math.NaN()
 	lost := map[string]bool{}

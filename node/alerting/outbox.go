@@ -71,7 +71,8 @@ func (c Config) route(channel string, a workload.Alert, s Situation) (d delivery
 		if routed {
 			own = delivery{min(d.after, own.after), min(cmp.Or(d.repeat, own.repeat), cmp.Or(own.repeat, d.repeat))}
 		}
-		d, routed = own, true
+		d = own
+		routed = true
 	}
 	return d, routed && a.ID != FailingID(channel)
 }
@@ -115,7 +116,8 @@ func (c Config) Update(channel string, before Outbox, s Situation) (after Outbox
 		n, had := after[a.ID]
 		d, routed := c.route(channel, a, s)
 		if !routed && n.Count > 0 { // already sent, so its resolution must follow
-			n.Due, n.Over = time.Time{}, time.Time{}
+			n.Due = time.Time{}
+			n.Over = time.Time{}
 			after[a.ID] = n
 			continue
 		}
@@ -190,7 +192,11 @@ func (o Outbox) Sending() (due []Notice) {
 		}
 	}
 	lean.SortFunc(due, func(a, b Notice) int {
-		return cmp.Or(a.Over.Compare(b.Over), b.Alert.Severity.Rank()-a.Alert.Severity.Rank(), strings.Compare(a.Alert.ID, b.Alert.ID))
+		return cmp.Or(
+			a.Over.Compare(b.Over),
+			b.Alert.Severity.Rank()-a.Alert.Severity.Rank(),
+			strings.Compare(a.Alert.ID, b.Alert.ID),
+		)
 	})
 	return due
 }

@@ -13,8 +13,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Rule defines an alert condition. A condition of the form any(nodes|apps|instances|secrets, …) raises one alert per matching
-// element. Any other condition raises one alert for the cluster.
+// Rule defines an alert condition. A condition of the form any(nodes|apps|instances|secrets, …) raises one alert per
+// matching element. Any other condition raises one alert for the cluster.
 type Rule struct {
 	Name string `json:"name"`
 	When string `json:"when"`
@@ -96,7 +96,8 @@ func NewEvaluator(rules []Rule) (*Evaluator, error) {
 func (e *Evaluator) NeedsStats() bool {
 	return slices.ContainsFunc(e.rules, func(r compiled) bool {
 		text := r.When + r.Clear
-		return strings.Contains(text, "instances") && (strings.Contains(text, "cpu") || strings.Contains(text, "memory"))
+		usesMetrics := strings.Contains(text, "cpu") || strings.Contains(text, "memory")
+		return usesMetrics && strings.Contains(text, "instances")
 	})
 }
 
@@ -118,7 +119,9 @@ func (e *Evaluator) Evaluate(f Facts, active []workload.Alert, now time.Time) (d
 		if err != nil {
 			failed := r.alert(subject{fact: f, key: "@failed"})
 			failed.Message = fmt.Sprintf("cannot evaluate rule %s: %v", r.Name, err)
-			due = append(append(due, slices.DeleteFunc(own, func(a workload.Alert) bool { return a.ID == failed.ID })...), failed)
+			others := slices.DeleteFunc(own, func(a workload.Alert) bool { return a.ID == failed.ID })
+			due = append(due, others...)
+			due = append(due, failed)
 			continue
 		}
 		resolved := func(a workload.Alert) bool { return r.ends(a, f, holds, cleared) }
@@ -174,14 +177,20 @@ func (r compiled) alert(s subject) workload.Alert {
 	var values []string
 	for f, v := range reflect.ValueOf(s.fact).Fields() {
 		if name := f.Tag.Get("expr"); slices.Contains(r.when.Fields, name) && (v.CanFloat() || v.CanInt()) {
-			values = append(values, name+" "+strings.TrimSuffix(fmt.Sprintf("%.1f", v.Convert(reflect.TypeFor[float64]()).Float()), ".0"))
+			number := v.Convert(reflect.TypeFor[float64]()).Float()
+			values = append(values, name+" "+strings.TrimSuffix(fmt.Sprintf("%.1f", number), ".0"))
 		}
 	}
 	if len(values) > 0 {
 		message += " (" + strings.Join(values, ", ") + ")"
 	}
 	return workload.Alert{
-		ID: r.id(s), Kind: RuleKind + r.Name, Node: s.node, App: s.app, Severity: cmp.Or(r.Severity, workload.SeverityWarning),
-		Message: message, Hint: "rule condition: " + r.When,
+		ID:       r.id(s),
+		Kind:     RuleKind + r.Name,
+		Node:     s.node,
+		App:      s.app,
+		Severity: cmp.Or(r.Severity, workload.SeverityWarning),
+		Message:  message,
+		Hint:     "rule condition: " + r.When,
 	}
 }

@@ -74,7 +74,9 @@ func (s Situation) Silenced(a workload.Alert) (why string, until time.Time) {
 	if s.Nodes[a.Node].Status == topology.StatusMaintenance {
 		return "node is in maintenance", time.Time{}
 	}
-	if app, ok := s.Apps[a.App]; ok && updateExplains(app, a) && !s.Nodes[a.Node].Lost() && s.Now.Before(app.Since.Add(rolloutSilence)) {
+	app, hasApp := s.Apps[a.App]
+	updating := hasApp && updateExplains(app, a)
+	if updating && !s.Nodes[a.Node].Lost() && s.Now.Before(app.Since.Add(rolloutSilence)) {
 		return "app is being updated", app.Since.Add(rolloutSilence)
 	}
 	return "", time.Time{}
@@ -93,6 +95,7 @@ func updateExplains(app workload.AppStatus, a workload.Alert) bool {
 // unknown, so it is neither sent nor resolved.
 func (s Situation) Eclipsed(a workload.Alert) bool {
 	n := s.Nodes[a.Node]
-	byRule := strings.HasPrefix(a.Kind, RuleKind) && a.App == "" && !a.RaisedAt.Before(n.LostAt()) // such as any(nodes, .lost)
+	// such as any(nodes, .lost)
+	byRule := strings.HasPrefix(a.Kind, RuleKind) && a.App == "" && !a.RaisedAt.Before(n.LostAt())
 	return n.Lost() && a.Kind != workload.AlertNodeLost && a.Kind != workload.AlertAppDown && !byRule
 }

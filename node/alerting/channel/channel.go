@@ -91,7 +91,8 @@ func (s *Sender) redact(answer string, err error) (string, error) {
 			answer = strings.ReplaceAll(answer, text, "[secret]")
 		}
 	}
-	if answer = alerting.Cut(strings.TrimSpace(alerting.OneLine(answer)), maxAnswer); err != nil {
+	answer = alerting.Cut(strings.TrimSpace(alerting.OneLine(answer)), maxAnswer)
+	if err != nil {
 		return "", errors.New(answer)
 	}
 	return answer, nil

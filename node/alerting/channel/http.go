@@ -29,22 +29,35 @@ type object = map[string]any
 // characters that count twice.
 func (s *Sender) request(m alerting.Message) request {
 	r := request{method: http.MethodPost, url: s.address()}
-	base, whole := strings.TrimRight(r.url, "/"), m.Title+"\n"+m.Text
+	base := strings.TrimRight(r.url, "/")
+	whole := m.Title + "\n" + m.Text
 	rank := max(0, m.Severity.Rank())
 	switch s.Type {
 	case alerting.Ntfy:
 		server, topic := path.Split(base)
-		r.url, r.header = server, s.authorization()
-		r.body = object{"topic": topic, "title": m.Title, "message": alerting.Cut(m.Text, 1000), "priority": [...]int{2, 3, 4}[rank]}
+		r.url = server
+		r.header = s.authorization()
+		r.body = object{
+			"topic":    topic,
+			"title":    m.Title,
+			"message":  alerting.Cut(m.Text, 1000),
+			"priority": [...]int{2, 3, 4}[rank],
+		}
 	case alerting.Telegram: // no parse_mode, so plain text
 		r.url = cmp.Or(base, "https://api.telegram.org") + "/bot" + url.PathEscape(s.secret) + "/sendMessage"
-		r.body = object{"chat_id": s.To[0], "text": alerting.Cut(whole, 2000), "link_preview_options": object{"is_disabled": true}}
+		r.body = object{
+			"chat_id":              s.To[0],
+			"text":                 alerting.Cut(whole, 2000),
+			"link_preview_options": object{"is_disabled": true},
+		}
 	case alerting.Slack:
-		r.body = object{"text": strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;").Replace(alerting.Cut(whole, 3000)), "mrkdwn": false, "unfurl_links": false}
+		escaper := strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
+		r.body = object{"text": escaper.Replace(alerting.Cut(whole, 3000)), "mrkdwn": false, "unfurl_links": false}
 	case alerting.Mattermost: // Mattermost parses Slack's <…> syntax before Markdown
 		r.body = object{"text": fenced(strings.ReplaceAll(alerting.Cut(whole, 3000), "<", "‹"))}
 	case alerting.Discord:
-		if u, err := url.Parse(r.url); err == nil { // without wait, Discord reports success for a message that it then drops
+		if u, err := url.Parse(r.url); err == nil {
+			// without wait, Discord reports success for a message that it then drops
 			query := u.Query()
 			query.Set("wait", "true")
 			u.RawQuery = query.Encode()
@@ -52,14 +65,17 @@ func (s *Sender) request(m alerting.Message) request {
 		}
 		r.body = object{"content": fenced(alerting.Cut(whole, 990)), "allowed_mentions": object{"parse": []string{}}}
 	case alerting.Matrix: // the ID makes retries idempotent
-		r.method, r.header = http.MethodPut, s.authorization()
+		r.method = http.MethodPut
+		r.header = s.authorization()
 		r.url = base + "/_matrix/client/v3/rooms/" + url.PathEscape(s.To[0]) + "/send/m.room.message/" + m.ID
 		r.body = object{"msgtype": "m.text", "body": alerting.Cut(whole, 8000), "m.mentions": object{}}
 	case alerting.Gotify:
-		r.url, r.header = base+"/message", map[string]string{"X-Gotify-Key": s.secret}
+		r.url = base + "/message"
+		r.header = map[string]string{"X-Gotify-Key": s.secret}
 		r.body = object{"title": m.Title, "message": m.Text, "priority": [...]int{2, 5, 8}[rank]}
 	default:
-		r.header, r.body = s.authorization(), m
+		r.header = s.authorization()
+		r.body = m
 	}
 	return r
 }
@@ -100,7 +116,12 @@ func (s *Sender) exchange(ctx context.Context, r request) (string, error) {
 		out.Header.Set(name, value)
 	}
 	client := &http.Client{
-		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: s.tls, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10},
+		Transport: &http.Transport{
+			Proxy:                  http.ProxyFromEnvironment,
+			TLSClientConfig:        s.tls,
+			DisableKeepAlives:      true,
+			MaxResponseHeaderBytes: 64 << 10,
+		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	in, err := client.Do(out)

@@ -39,7 +39,8 @@ func (s *Sender) mail(ctx context.Context, m alerting.Message) (string, error) {
 	}
 	if u.User != nil {
 		// Servers offer CRAM-MD5 and the like even for accounts whose hashed password cannot answer them.
-		options = append(options, mail.WithOpportunisticSMTPAuth(mail.SMTPAuthPlain, mail.SMTPAuthLogin), mail.WithUsername(u.User.Username()), mail.WithPassword(s.secret))
+		options = append(options, mail.WithOpportunisticSMTPAuth(mail.SMTPAuthPlain, mail.SMTPAuthLogin),
+			mail.WithUsername(u.User.Username()), mail.WithPassword(s.secret))
 	}
 	client, err := mail.NewClient(u.Hostname(), options...)
 	if err != nil {
@@ -56,11 +57,15 @@ func (s *Sender) mail(ctx context.Context, m alerting.Message) (string, error) {
 	msg.SetBodyString(mail.TypeTextPlain, m.Text+"\n")
 	conn, err := client.DialToSMTPClientWithContext(ctx)
 	if errors.As(err, new(*tls.CertificateVerificationError)) {
-		return "", fmt.Errorf("%w: for a self-signed certificate or a private CA, store the certificate in a secret and set ca to its name", err)
+		return "", fmt.Errorf("%w: for a self-signed certificate or a private CA, "+
+			"store the certificate in a secret and set ca to its name", err)
 	} else if err != nil {
 		return "", err
 	}
-	defer func() { _, _ = conn.Quit(), conn.Close() }() // the result is already known
+	defer func() { // the result is already known
+		_ = conn.Quit()
+		_ = conn.Close()
+	}()
 	return deliver(conn, msg)
 }
 

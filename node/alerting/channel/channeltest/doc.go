@@ -1,2 +1,2 @@
-// Package channeltest is the other side of channels, for tests: a server of SMTP and one of HTTP that keep what they get.
+// Package channeltest provides an SMTP server and an HTTP server that record what they receive, for tests of channels.
 package channeltest

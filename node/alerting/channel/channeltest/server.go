@@ -55,7 +55,8 @@ func (in *Inbox) receive(head string, r io.Reader) error {
 func HTTP(t testing.TB, l net.Listener) *Inbox {
 	in := &Inbox{}
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := in.receive(r.Method+" "+r.RequestURI+" "+r.Header.Get("Authorization")+r.Header.Get("X-Gotify-Key")+" ", r.Body); err != nil {
+		credentials := r.Header.Get("Authorization") + r.Header.Get("X-Gotify-Key")
+		if err := in.receive(r.Method+" "+r.RequestURI+" "+credentials+" ", r.Body); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
@@ -70,7 +71,9 @@ func HTTP(t testing.TB, l net.Listener) *Inbox {
 func SMTP(t testing.TB, l net.Listener, config *tls.Config) *Inbox {
 	in := &Inbox{}
 	server := smtp.NewServer(smtp.BackendFunc(func(*smtp.Conn) (smtp.Session, error) { return session{in}, nil }))
-	server.Domain, server.TLSConfig, server.AllowInsecureAuth = "mail.test", config, true
+	server.Domain = "mail.test"
+	server.TLSConfig = config
+	server.AllowInsecureAuth = true
 	serve(t, l, server.Serve, func() error { return errors.Join(server.Close(), l.Close()) })
 	return in
 }
