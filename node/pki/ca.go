@@ -44,7 +44,8 @@ func NewCA(cluster string, clock *Clock) (*CA, error) {
 	}
 	now := clock.Now()
 	if !clock.plausible() {
-		return nil, fmt.Errorf("create certificate authority: %w: it reads %s; set the clock and try again", ErrClock, stamp(now))
+		return nil, fmt.Errorf("create certificate authority: %w: it reads %s; set the clock and try again",
+			ErrClock, stamp(now))
 	}
 	key, err := newKey()
 	if err != nil {
@@ -84,7 +85,8 @@ func LoadCA(dir string, clock *Clock) (*CA, error) {
 		return nil, fmt.Errorf("load certificate authority: %w", err)
 	}
 	if !key.PublicKey.Equal(cert.PublicKey) {
-		return nil, fmt.Errorf("load certificate authority: %s: %w (%s)", filepath.Join(dir, CACrtFile), ErrWrongKey, keyPath)
+		return nil, fmt.Errorf("load certificate authority: %s: %w (%s)",
+			filepath.Join(dir, CACrtFile), ErrWrongKey, keyPath)
 	}
 	clock.Raise(cert.NotBefore)
 	return &CA{cert: cert, key: key, clock: clock}, nil
@@ -152,7 +154,8 @@ func parseChain(b []byte) ([]*x509.Certificate, error) {
 		var block *pem.Block
 		block, rest = pem.Decode(rest)
 		if block == nil || block.Type != pemCertificate || len(certs) == most {
-			return nil, fmt.Errorf("%w: expected 1 to %d PEM blocks of type %q", ErrBadCertificate, most, pemCertificate)
+			return nil, fmt.Errorf("%w: expected 1 to %d PEM blocks of type %q",
+				ErrBadCertificate, most, pemCertificate)
 		}
 		cert, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
@@ -173,7 +176,8 @@ func ParseCACertificate(b []byte) (*x509.Certificate, error) {
 		return nil, fmt.Errorf("read CA certificate: %w", err)
 	}
 	if len(certs) != 1 {
-		return nil, fmt.Errorf("read CA certificate: %w: expected one certificate, got %d", ErrBadCertificate, len(certs))
+		return nil, fmt.Errorf("read CA certificate: %w: expected one certificate, got %d",
+			ErrBadCertificate, len(certs))
 	}
 	if err := checkCA(certs[0]); err != nil {
 		return nil, fmt.Errorf("read CA certificate: %w", err)
@@ -240,5 +244,6 @@ func checkTime(leaf *x509.Certificate, now time.Time) error {
 	case past > leaf.NotAfter.Sub(leaf.NotBefore) && past > 24*time.Hour:
 		return clock
 	}
-	return fmt.Errorf("%w: valid until %s, but this machine's clock reads %s", ErrExpired, stamp(leaf.NotAfter), stamp(now))
+	return fmt.Errorf("%w: valid until %s, but this machine's clock reads %s",
+		ErrExpired, stamp(leaf.NotAfter), stamp(now))
 }

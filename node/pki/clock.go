@@ -54,8 +54,8 @@ type Clock struct {
 	saved  time.Time
 	// hint is the master's time, as of the monotonic time hintAt.
 	hint, hintAt time.Time
-	// confirmed is the last confirmed time, as of the monotonic time confirmedAt: either the system clock agreed with a master,
-	// or this master adopted the time of the others. It is zero if neither has happened.
+	// confirmed is the last confirmed time, as of the monotonic time confirmedAt: either the system clock agreed with a
+	// master, or this master adopted the time of the others. It is zero if neither has happened.
 	confirmed, confirmedAt time.Time
 	// readings holds the clock readings of the other masters, by node ID.
 	readings map[string]reading
@@ -163,9 +163,9 @@ func (c *Clock) raise(t time.Time) {
 // Observe records a master's time as a hint. Call it only for a connection verified by ClientTLS, with the certificate
 // that the master presented. A hint outside that certificate's validity period is rejected with a ClockError.
 //
-// The hint alone only moves the floor forward, at most to MaxLifetime after the certificate's NotBefore. It is persisted,
-// or lowers the floor, only if the system clock agrees. A single dishonest master therefore cannot set a node's time
-// back, or lock the node out beyond its next restart.
+// The hint alone only moves the floor forward, at most to MaxLifetime after the certificate's NotBefore. It is
+// persisted, or lowers the floor, only if the system clock agrees. A single dishonest master therefore cannot set a
+// node's time back, or lock the node out beyond its next restart.
 func (c *Clock) Observe(t time.Time, master *x509.Certificate) error {
 	if t.Before(master.NotBefore) || t.After(master.NotAfter) {
 		return fmt.Errorf("adopt the master's time %s: %w", stamp(t),
@@ -301,7 +301,8 @@ func (c *Clock) Say() Word {
 // sound reports whether the system clock is neither behind the floor nor, unless a time server confirms it, more than
 // maxAbsence ahead of it.
 func (c *Clock) sound() bool {
-	wall, floor := c.wall().Round(0), c.floorNow()
+	wall := c.wall().Round(0)
+	floor := c.floorNow()
 	if wall.After(c.build.Add(plausibleSpan)) || wall.Before(floor.Add(-clockTolerance)) {
 		return false
 	}
@@ -378,11 +379,15 @@ func (c *Clock) isSuspect() bool {
 func (c *Clock) Doubt() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch wall, floor := c.wall().Round(0), c.floorNow(); {
+	wall := c.wall().Round(0)
+	floor := c.floorNow()
+	switch {
 	case floor.Sub(wall) > clockTolerance && wall.After(c.build):
-		return fmt.Sprintf("it is %s behind the cluster's time (if the clock is right, run `piccolo recover --clock` on a master)", span(floor.Sub(wall)))
+		return fmt.Sprintf("it is %s behind the cluster's time "+
+			"(if the clock is right, run `piccolo recover --clock` on a master)", span(floor.Sub(wall)))
 	case c.isSuspect():
-		return fmt.Sprintf("it is %d days ahead of the last verified time, and no time server or other master confirms it", int(wall.Sub(floor).Hours()/24))
+		return fmt.Sprintf("it is %d days ahead of the last verified time, "+
+			"and no time server or other master confirms it", int(wall.Sub(floor).Hours()/24))
 	case !c.hint.IsZero() && c.skew() > clockTolerance:
 		return fmt.Sprintf("it is %s ahead of the other masters' clocks", span(c.skew()))
 	case !c.hint.IsZero() && c.skew() < -clockTolerance:
@@ -414,8 +419,8 @@ func (c *Clock) issueFrom() time.Time {
 	return c.now()
 }
 
-// mayBeValid reports whether a certificate that expires at t may still be valid: either t is not in the past, or the clock
-// is unconfirmed and the floor has not passed t.
+// mayBeValid reports whether a certificate that expires at t may still be valid: either t is not in the past, or the
+// clock is unconfirmed and the floor has not passed t.
 func (c *Clock) mayBeValid(t time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

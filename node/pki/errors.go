@@ -52,7 +52,9 @@ type ClockError struct {
 }
 
 func (e *ClockError) Error() string {
-	return fmt.Sprintf("%v: it reads %s, but the peer's certificate is valid from %s to %s; set the clock (timedatectl set-ntp true, or date -s) and try again; if it is right, run `piccolo status` on a master",
+	return fmt.Sprintf("%v: it reads %s, but the peer's certificate is valid from %s to %s; "+
+		"set the clock (timedatectl set-ntp true, or date -s) and try again; "+
+		"if it is right, run `piccolo status` on a master",
 		ErrClock, stamp(e.Now), stamp(e.NotBefore), stamp(e.NotAfter))
 }
 

@@ -63,7 +63,8 @@ func readPrivate(path string) ([]byte, error) {
 		return nil, err
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return nil, fmt.Errorf("%s: %w (mode %04o): run chmod 600 %s and treat the key as compromised", path, ErrPermissions, mode, path)
+		return nil, fmt.Errorf("%s: %w (mode %04o): run chmod 600 %s and treat the key as compromised",
+			path, ErrPermissions, mode, path)
 	}
 	return readAll(f, maxPEMFile)
 }

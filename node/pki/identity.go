@@ -224,7 +224,8 @@ func (i *Identity) saveCertificate(chainPEM, caPEM []byte, unsaved bool) error {
 			return fmt.Errorf("save node certificate: %w", err)
 		}
 		if ca != nil && !ca.Equal(given) {
-			return fmt.Errorf("save node certificate: CA fingerprint is %s, expected %s: %w", Fingerprint(given), Fingerprint(ca), ErrOtherCluster)
+			return fmt.Errorf("save node certificate: CA fingerprint is %s, expected %s: %w",
+				Fingerprint(given), Fingerprint(ca), ErrOtherCluster)
 		}
 		ca = given
 	}

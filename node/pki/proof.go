@@ -155,7 +155,13 @@ func (i *Identity) Sign(purpose string, message []byte) (certificate, signature 
 // certificate must have been valid at the signing time at, which comes from the signer's clock. The local clock is not
 // used, since it may be in 1970. Errors match ErrBadCertificate, ErrOtherCluster, ErrNotAMaster, ErrExpired or
 // ErrNotProven.
-func VerifyMaster(ca *x509.Certificate, certificate []byte, purpose string, message, signature []byte, at time.Time) (Peer, error) {
+func VerifyMaster(
+	ca *x509.Certificate,
+	certificate []byte,
+	purpose string,
+	message, signature []byte,
+	at time.Time,
+) (Peer, error) {
 	peer, leaf, err := verifySignature(ca, certificate, purpose, message, signature)
 	switch {
 	case err != nil:
@@ -179,7 +185,12 @@ func VerifyNode(ca *x509.Certificate, certificate []byte, purpose string, messag
 	return peer, nil
 }
 
-func verifySignature(ca *x509.Certificate, certificate []byte, purpose string, message, signature []byte) (Peer, *x509.Certificate, error) {
+func verifySignature(
+	ca *x509.Certificate,
+	certificate []byte,
+	purpose string,
+	message, signature []byte,
+) (Peer, *x509.Certificate, error) {
 	leaf, err := x509.ParseCertificate(certificate)
 	if err != nil {
 		return Peer{}, nil, fmt.Errorf("%w: %w", ErrBadCertificate, err)

@@ -82,7 +82,8 @@ func (r *Renewer) Run(ctx context.Context) error {
 		if err != nil {
 			d := pause.NextBackOff()
 			next = gate{due: time.Now().Add(d), unsaved: time.Now().Add(d)}
-			r.opts.Logger.Warn("certificate renewal failed, retrying", "error", err, "retry_in", d, "not_after", leaf.NotAfter)
+			r.opts.Logger.Warn("certificate renewal failed, retrying",
+				"error", err, "retry_in", d, "not_after", leaf.NotAfter)
 			continue
 		}
 		if err := r.opts.Clock.Save(); err != nil {

@@ -98,7 +98,8 @@ func ParseCSR(der []byte) (id string, err error) {
 
 func parseCSR(der []byte) (*x509.CertificateRequest, string, error) {
 	if len(der) == 0 || len(der) > MaxCSR {
-		return nil, "", fmt.Errorf("read certificate request: %w: size is %d bytes, must be between 1 and %d", ErrBadCSR, len(der), MaxCSR)
+		return nil, "", fmt.Errorf("read certificate request: %w: size is %d bytes, must be between 1 and %d",
+			ErrBadCSR, len(der), MaxCSR)
 	}
 	csr, err := x509.ParseCertificateRequest(der)
 	if err != nil {
@@ -136,7 +137,8 @@ func (ca *CA) SignNode(csrDER []byte, p NodeProfile) ([]byte, error) {
 		return nil, fmt.Errorf("sign certificate of node %s: the request is from %s: %w", p.ID, id, ErrWrongKey)
 	}
 	if len(p.Key) > 0 && !bytes.Equal(csr.RawSubjectPublicKeyInfo, p.Key) {
-		return nil, fmt.Errorf("sign certificate of node %s: the request has a different key with the same ID: %w", p.ID, ErrWrongKey)
+		return nil, fmt.Errorf("sign certificate of node %s: the request has a different key with the same ID: %w",
+			p.ID, ErrWrongKey)
 	}
 	template, err := ca.template(p)
 	if err != nil {
@@ -172,7 +174,8 @@ func usages(r topology.Role) []x509.ExtKeyUsage {
 func (ca *CA) validity(lifetime time.Duration) (notBefore, notAfter time.Time, err error) {
 	now := ca.clock.Now()
 	if !ca.clock.plausible() || !now.Before(ca.cert.NotAfter) {
-		return now, now, fmt.Errorf("certificate authority: %w", &ClockError{Now: now, NotBefore: ca.cert.NotBefore, NotAfter: ca.cert.NotAfter})
+		clockErr := &ClockError{Now: now, NotBefore: ca.cert.NotBefore, NotAfter: ca.cert.NotAfter}
+		return now, now, fmt.Errorf("certificate authority: %w", clockErr)
 	}
 	notBefore = ca.clock.issueFrom().Add(-min(backdate, lifetime/10))
 	if notBefore.Before(ca.cert.NotBefore) {

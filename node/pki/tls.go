@@ -207,7 +207,8 @@ func findCA(chain []*x509.Certificate, fingerprint string) (*x509.Certificate, e
 	if found == "" {
 		return nil, fmt.Errorf("%w: no CA certificate presented", ErrNotPiccolo)
 	}
-	return nil, fmt.Errorf("%w: the peer has %s, the token has %s (the token is for another cluster, or the connection is being intercepted)", ErrWrongFingerprint, found, fingerprint)
+	return nil, fmt.Errorf("%w: the peer has %s, the token has %s (the token is for another cluster, "+
+		"or the connection is being intercepted)", ErrWrongFingerprint, found, fingerprint)
 }
 
 // redialAfter is the retry interval for an unanswered connection attempt. The kernel retransmits after 1, 2 and 4
