@@ -14,7 +14,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestAdminTokens(t *testing.T) {
+func TestAdminTokensAreValidatedAndAudited(t *testing.T) {
 	t.Parallel()
 	f := start(t)
 	for name, try := range map[string]struct {
@@ -33,13 +33,13 @@ func TestAdminTokens(t *testing.T) {
 		got, err := api.CreateAdminToken.Run(t.Context(), s.Router, auth.Local(f.Main.ID, topology.RoleMaster), try.request)
 		if try.hint != "" {
 			if kindOf(err) != api.KindInvalid || !strings.Contains(err.Error(), try.hint) || f.wrote {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: error = %v, wrote = %t, want an invalid request with %q and no write", name, err, f.wrote, try.hint)
 			}
 			continue
 		}
 		token, parseErr := auth.ParseAPIToken(got.Token)
 		if err != nil || parseErr != nil || token.ID != got.ID {
-			t.Errorf("%s: %+v, %v, %v", name, got, err, parseErr)
+			t.Errorf("%s: created %+v (error %v, parse error %v), want a valid token with the same ID", name, got, err, parseErr)
 			continue
 		}
 		want := auth.Principal{Kind: auth.KindAdmin, ID: got.User, TokenID: got.ID}
@@ -55,8 +55,8 @@ func TestAdminTokens(t *testing.T) {
 	}
 }
 
-// TestOnlyRootMakesAdministrators: another administrator is told who may, in words.
-func TestOnlyRootMakesAdministrators(t *testing.T) {
+// TestOnlyRootCreatesAdministrators also checks that the refusal says who may.
+func TestOnlyRootCreatesAdministrators(t *testing.T) {
 	t.Parallel()
 	f := start(t)
 	s := f.Service
@@ -64,7 +64,7 @@ func TestOnlyRootMakesAdministrators(t *testing.T) {
 	for _, err := range []error{err, err1(api.DeleteAdminToken.Run(t.Context(), s.Router, admin, "x"))} {
 		const want = "permission denied: only root on a master may create or revoke admin tokens (run the command as root on a master)"
 		if kindOf(err) != api.KindDenied || err.Error() != want {
-			t.Errorf("%v", err)
+			t.Errorf("error = %v, want the denial %q", err, want)
 		}
 	}
 }

@@ -26,9 +26,8 @@ func adviceFor(t *testing.T, mode string, nodes ...topology.Node) string {
 	return strings.Join(st.Advice, "\n")
 }
 
-// TestAdvice: how many masters the cluster can lose, and one line for each thing
-// that is not in order, with its remedy.
-func TestAdvice(t *testing.T) {
+// TestAdviceStatesFaultToleranceAndRemedies expects one line for each problem.
+func TestAdviceStatesFaultToleranceAndRemedies(t *testing.T) {
 	node := func(name string, status topology.NodeStatus, reasons ...topology.Reason) topology.Node {
 		return topology.Node{ID: "n-" + name, Name: name, Role: topology.RoleSub, Status: status, StatusSince: now().Add(-5 * time.Minute), Reasons: reasons}
 	}
@@ -57,7 +56,7 @@ func TestAdvice(t *testing.T) {
 		nodes []topology.Node
 		want  []string // a part of each line
 	}{
-		"all is well":                {"Online", well, []string{"one master and no failover"}},
+		"healthy":                    {"Online", well, []string{"one master and no failover"}},
 		"a third master restarts":    {"Online", promoted(topology.SeatJoining, 5*time.Second), []string{"b is restarting to become a master", "Another master is joining."}},
 		"its store is there first":   {"Online", promoted(topology.SeatStandby, 5*time.Second), []string{"b is restarting to become a master", "Another master is joining."}},
 		"the standby of two is lost": {"Online", slices.Delete(promoted(topology.SeatStandby, 5*time.Second), 1, 2), []string{"b is NotReady", "The standby is lost"}},
@@ -68,14 +67,14 @@ func TestAdvice(t *testing.T) {
 			[]string{"c is NotReady for 5m (PodmanDown): run `ssh c sudo systemctl status podman.socket`", "z is NotReady for 5m (HeartbeatMissed, Unreachable): check its power", "one master and no failover"}},
 		"hot, then lost": {"Online", []topology.Node{main, node("a", topology.StatusNotReady, topology.ReasonCPUPressure, topology.ReasonUnreachable)},
 			[]string{"a is NotReady for 5m (Unreachable): check its power", "one master and no failover"}},
-		"the master":   {"Online", []topology.Node{full}, []string{"main is NotReady (DiskPressure): free up space", "one master and no failover"}},
-		"offline":      {"Offline", well, []string{"This node cannot reach a master"}},
-		"removed":      {"Removed", well, []string{"`piccolo leave`"}},
-		"approval":     {"Online", []topology.Node{main, node("new", topology.StatusPending)}, []string{"one master and no failover", "1 node(s) waiting for approval"}},
-		"older nodes":  {"Online", []topology.Node{main, of("c", "v1", 0), of("b", "v2", 1), of("a", "v1", 0)}, []string{"one master and no failover", "An older piccolo version is running on a, c: upgrade it there"}},
-		"builds":       {"Online", []topology.Node{main, of("b", "v2", 1), of("a", "v1", 1)}, []string{"one master and no failover", "different versions of piccolo (a v1, b v2)"}},
-		"one version":  {"Online", []topology.Node{main, of("b", "v2", 1), of("a", "v2", 1)}, []string{"one master and no failover"}},
-		"knows nobody": {"Offline", nil, []string{"This node cannot reach a master"}},
+		"the master":     {"Online", []topology.Node{full}, []string{"main is NotReady (DiskPressure): free up space", "one master and no failover"}},
+		"offline":        {"Offline", well, []string{"This node cannot reach a master"}},
+		"removed":        {"Removed", well, []string{"`piccolo leave`"}},
+		"approval":       {"Online", []topology.Node{main, node("new", topology.StatusPending)}, []string{"one master and no failover", "1 node(s) waiting for approval"}},
+		"older nodes":    {"Online", []topology.Node{main, of("c", "v1", 0), of("b", "v2", 1), of("a", "v1", 0)}, []string{"one master and no failover", "An older piccolo version is running on a, c: upgrade it there"}},
+		"builds":         {"Online", []topology.Node{main, of("b", "v2", 1), of("a", "v1", 1)}, []string{"one master and no failover", "different versions of piccolo (a v1, b v2)"}},
+		"one version":    {"Online", []topology.Node{main, of("b", "v2", 1), of("a", "v2", 1)}, []string{"one master and no failover"}},
+		"knows no nodes": {"Offline", nil, []string{"This node cannot reach a master"}},
 	} {
 		got := adviceFor(t, try.mode, try.nodes...)
 		lines := strings.Split(got, "\n")
@@ -83,7 +82,7 @@ func TestAdvice(t *testing.T) {
 			lines = nil
 		}
 		if len(lines) != len(try.want) {
-			t.Errorf("%s:\n%s", name, got)
+			t.Errorf("%s: advice:\n%s\nwant %d lines", name, got, len(try.want))
 			continue
 		}
 		for i, want := range try.want {
@@ -94,9 +93,8 @@ func TestAdvice(t *testing.T) {
 	}
 }
 
-// TestAdviceOfApps: one line for each app that has been in trouble for a while, and none for
-// an update under way or what is stopped.
-func TestAdviceOfApps(t *testing.T) {
+// TestAdviceListsAppsThatStayUnhealthy expects no line for an app that is updating or stopped.
+func TestAdviceListsAppsThatStayUnhealthy(t *testing.T) {
 	in := func(slot string, state workload.InstanceState, age time.Duration) workload.InstanceStatus {
 		return workload.InstanceStatus{ID: "db-" + slot, App: "store", Service: "db", Slot: slot, State: state, Reason: "no device", Since: now().Add(-age), Node: "n-sub", NodeName: "board"}
 	}
@@ -142,8 +140,8 @@ func TestAdviceOfApps(t *testing.T) {
 	}
 }
 
-// TestAdviceForACopy: a master is not told to reset itself, which may end the cluster.
-func TestAdviceForACopy(t *testing.T) {
+// TestAdviceNeverSuggestsResettingAMaster covers a copied identity. A reset could destroy the cluster.
+func TestAdviceNeverSuggestsResettingAMaster(t *testing.T) {
 	f := newSnapshot()
 	f.mode, f.modeReason = "Offline", topology.ErrIdentityInUse.Error()
 	for _, master := range []bool{true, false} {
@@ -154,16 +152,16 @@ func TestAdviceForACopy(t *testing.T) {
 	}
 }
 
-// TestAdviceAlone: a sub without a master does not send anybody to boards of which it
-// heard long ago, nor to itself.
-func TestAdviceAlone(t *testing.T) {
+// TestOfflineAdviceIgnoresStaleNodes checks that a sub without a master refers the user neither to nodes with stale
+// records nor to itself.
+func TestOfflineAdviceIgnoresStaleNodes(t *testing.T) {
 	f := newSnapshot()
 	f.nodes = []topology.Node{{ID: "n-sub", Name: "roof", Role: topology.RoleSub, Status: topology.StatusNotReady, Reasons: topology.Reasons{topology.ReasonUnreachable}}}
 	for mode, want := range map[string]string{"Offline": "This node cannot reach a master", "Online": "roof is NotReady"} {
 		f.mode = mode
 		st, err := api.GetStatus.Run(t.Context(), f.serve(t, false).Router, auth.Local("n-sub", topology.RoleSub), op.None{})
 		if err != nil || len(st.Advice) == 0 || !strings.Contains(st.Advice[0], want) || mode == "Offline" && len(st.Advice) > 1 {
-			t.Errorf("%s: %q, %v", mode, st.Advice, err)
+			t.Errorf("%s: advice = %q, %v, want %q in the first line, and no other line if offline", mode, st.Advice, err, want)
 		}
 	}
 }
@@ -179,7 +177,7 @@ func TestEveryReasonHasARemedy(t *testing.T) {
 		got := adviceFor(t, "Online", topology.Node{ID: "n-1", Name: "attic", Role: topology.RoleSub, Status: topology.StatusNotReady, Reasons: topology.Reasons{r}})
 		_, remedy, _ := strings.Cut(got, "): ")
 		if !strings.Contains(remedy, "attic") || strings.Contains(got, "NODE") {
-			t.Errorf("%s: %q", r, got)
+			t.Errorf("%s: advice = %q, want a remedy that names attic and has no placeholder", r, got)
 		}
 		_, row, found := strings.Cut(string(b), "| `"+string(r)+"` |")
 		row, _, _ = strings.Cut(row, "\n")
@@ -193,9 +191,8 @@ func TestEveryReasonHasARemedy(t *testing.T) {
 	}
 }
 
-// TestAdviceAfterARestart: what is stored of a master that nobody has heard since
-// this node started does not tell whether it is there.
-func TestAdviceAfterARestart(t *testing.T) {
+// TestAdviceWaitsForHeartbeatsAfterARestart checks that a master's stored record is no evidence that it is up.
+func TestAdviceWaitsForHeartbeatsAfterARestart(t *testing.T) {
 	main := topology.Node{ID: "n-main", Name: "main", Role: topology.RoleMaster, Status: topology.StatusReady, Seat: topology.SeatVoter}
 	standby := topology.Node{ID: "n-two", Name: "two", Role: topology.RoleMaster, Status: topology.StatusReady, Seat: topology.SeatStandby}
 	if got := adviceFor(t, "Online", main, standby); !strings.Contains(got, "No heartbeat from master two") || strings.Contains(got, "tolerate the loss of") {
@@ -211,8 +208,7 @@ func TestAdviceAfterARestart(t *testing.T) {
 	}
 }
 
-// TestAdviceOfAWrongClock: who reaches nobody because of its clock is told so first.
-func TestAdviceOfAWrongClock(t *testing.T) {
+func TestAdviceNamesAWrongClockFirst(t *testing.T) {
 	f := newSnapshot()
 	f.mode, f.clockDoubt = "Offline", "it is 3650 days ahead"
 	st, err := api.GetStatus.Run(t.Context(), f.serve(t, false).Router, admin, op.None{})
@@ -237,7 +233,7 @@ func TestAdviceOnCardWear(t *testing.T) {
 	} {
 		got := adviceFor(t, "Online", topology.Node{Name: "pi", Status: topology.StatusReady, Usage: &c.usage})
 		if strings.Contains(got, "Node pi writes 1.5 GB a day") != c.want || strings.Contains(got, "log_storage: auto") != c.want {
-			t.Errorf("%s: %s", name, got)
+			t.Errorf("%s: advice = %q, want advice on card wear: %t", name, got, c.want)
 		}
 	}
 }

@@ -99,8 +99,7 @@ func TestChangesOfAStoppedApp(t *testing.T) {
 	}
 }
 
-// TestAppsOnASub: it tells its own instances, and the way to a master.
-func TestAppsOnASub(t *testing.T) {
+func TestSubListsItsInstancesAndRefersToAMaster(t *testing.T) {
 	s, root := newSnapshot().serve(t, false), auth.Local("n-sub", topology.RoleSub)
 	if list, err := api.ListInstances.Run(t.Context(), s.Router, root, api.AppQuery{App: "shop"}); err != nil || len(list) != 1 {
 		t.Errorf("instances: %v, %v", list, err)
@@ -111,7 +110,7 @@ func TestAppsOnASub(t *testing.T) {
 		"volumes": func() error { return err1(api.ListVolumes.Run(t.Context(), s.Router, root, api.AppQuery{App: ""})) },
 	} {
 		if err := ask(); kindOf(err) != api.KindUnavailable {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: error = %v, want KindUnavailable", what, err)
 		}
 	}
 }

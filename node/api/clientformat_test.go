@@ -26,7 +26,7 @@ func TestOlderClientRemovesNothing(t *testing.T) {
 			"an uploaded file":       s.keepsUnknown(t.Context(), plain),
 		} {
 			if err != nil {
-				t.Errorf("%s: %s: %v", key, who, err)
+				t.Errorf("%s: %s: error = %v, want none", key, who, err)
 			}
 		}
 	}

@@ -200,7 +200,7 @@ func (crowded) TryApp(a workload.App, _ []string) (s placement.Schedule, _ []str
 	return s, nil, nil
 }
 
-func TestDisplacingAnotherApp(t *testing.T) {
+func TestOperatorCannotDisplaceAnotherApp(t *testing.T) {
 	s := beside(t, webApp("shop"), webApp("batch", func(_ *workload.App, s *workload.Service) { s.Priority = workload.PriorityLow })).Service
 	s.AppStatus = crowded{s.AppStatus}
 	for replicas, want := range map[int]string{1: "", 2: "would stop a service of another app"} {

@@ -31,8 +31,9 @@ func publishes(name string, ports ...workload.PublishedPort) workload.App {
 	return workload.App{Name: name, Services: []workload.Service{{Name: "web", Replicas: 1, Spec: workload.ContainerSpec{Ports: ports}}}}
 }
 
-// TestEndpoints: what runs can be opened at the address of its node, and at the port that Podman has chosen.
-func TestEndpoints(t *testing.T) {
+// TestEndpointsUseNodeAddressAndChosenPort: what runs can be opened at the address of its node, and at the port that
+// Podman has chosen.
+func TestEndpointsUseNodeAddressAndChosenPort(t *testing.T) {
 	port := func(ip string, host, container int, protocol string) workload.PublishedPort {
 		return workload.PublishedPort{HostIP: ip, HostPort: host, ContainerPort: container, Protocol: protocol}
 	}
@@ -45,7 +46,7 @@ func TestEndpoints(t *testing.T) {
 	var got []string
 	for _, e := range s.endpoints(app, []workload.InstanceStatus{instance, scaledDown, pending}) {
 		if e.Service != "web" || e.NodeName != "one" {
-			t.Errorf("%+v", e)
+			t.Errorf("endpoint = %+v, want service web on node one", e)
 		}
 		got = append(got, e.URL)
 	}

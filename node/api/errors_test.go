@@ -81,7 +81,7 @@ func TestKindsAreComplete(t *testing.T) {
 	}
 }
 
-func TestClassify(t *testing.T) {
+func TestClassifyAssignsKindsAndKeepsHints(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		kind api.Kind
@@ -103,7 +103,7 @@ func TestClassify(t *testing.T) {
 	}
 	own := api.Conflictf("no: %w", store.ErrNotFound).WithHint("try %d", 1)
 	if got := api.Classify(fmt.Errorf("outer: %w", own)); got != own || got.Error() != "no: not found (try 1)" || !errors.Is(got, store.ErrNotFound) {
-		t.Errorf("%+v", got)
+		t.Errorf("Classify = %+v, want the wrapped error with its hint and cause", got)
 	}
 	if got := api.Classify(hinting{}); got.Hint != "turn it on" {
 		t.Errorf("the room's own hint is lost: %+v", got)
@@ -115,13 +115,13 @@ type hinting struct{}
 func (hinting) Error() string { return "it is off" }
 func (hinting) Hint() string  { return "turn it on" }
 
-// TestProblemThereAndBack: what a server says is what a client understands.
-func TestProblemThereAndBack(t *testing.T) {
+// TestProblemSurvivesARoundTrip: what a server says is what a client understands.
+func TestProblemSurvivesARoundTrip(t *testing.T) {
 	for _, c := range api.Kinds() {
 		e := &api.Error{Kind: c.Kind, Message: "change node: no", Hint: "wait"}
 		p := api.ProblemOf(e, 0, "/api/v1/nodes/x")
 		if p.Status != c.HTTP || p.Title != c.Title || p.Type != "urn:piccolo:problem:"+string(c.Kind) || p.Instance != "/api/v1/nodes/x" {
-			t.Errorf("%s: %+v", c.Kind, p)
+			t.Errorf("%s: problem = %+v, want status %d, title %q, the kind's type and the request's path", c.Kind, p, c.HTTP, c.Title)
 		}
 		if back := p.Err(); back.Kind != c.Kind || back.Message != e.Message || back.Hint != e.Hint {
 			t.Errorf("%s came back as %+v", c.Kind, back)
@@ -132,11 +132,11 @@ func TestProblemThereAndBack(t *testing.T) {
 		}
 	}
 	if p := api.ProblemOf(api.Invalidf("x"), http.StatusMethodNotAllowed, "/"); p.Status != 405 || p.Title != "Method Not Allowed" || p.Kind != api.KindInvalid {
-		t.Errorf("%+v", p)
+		t.Errorf("problem = %+v, want 405 Method Not Allowed with KindInvalid", p)
 	}
 	for p, message := range map[string]api.Problem{"Gone fishing": {Title: "Gone fishing", Status: 503}, "the server returned Bad Gateway": {Status: 502}} {
 		if e := message.Err(); e.Message != p || e.Kind != api.KindUnavailable {
-			t.Errorf("%+v", e)
+			t.Errorf("error = %+v, want KindUnavailable with the message %q", e, p)
 		}
 	}
 	for status, kind := range map[int]api.Kind{418: api.KindInvalid, 599: api.KindInternal, 504: api.KindUnavailable, 200: api.KindInternal} {

@@ -24,9 +24,9 @@ func (c pastEvents) Past(_ context.Context, _ string, since time.Time, _ int) (o
 	return out, nil
 }
 
-// TestEventsMerged: history and log are one list by time; what both have is there
-// once, and what has happened twice is there twice.
-func TestEventsMerged(t *testing.T) {
+// TestEventsAreMergedByTimeWithoutDuplicates: history and log are one list by time; what both have is there once, and
+// what has happened twice is there twice.
+func TestEventsAreMergedByTimeWithoutDuplicates(t *testing.T) {
 	at := func(s int) time.Time { return time.Date(2026, 5, 4, 12, 0, s, 0, time.UTC) }
 	past := pastEvents{
 		{At: at(1), Kind: "Mode", Node: "roof", Message: "Offline", Sequence: 4},
@@ -68,13 +68,13 @@ func TestEventsMerged(t *testing.T) {
 	}
 }
 
-func TestEventOf(t *testing.T) {
+func TestGapsAndAlertsBecomeEvents(t *testing.T) {
 	gap := api.EventOf("roof", workload.Past{Sequence: 9, Kind: workload.PastMissing, Gap: &workload.PastGap{From: 3, To: 9, Count: 5, Why: "no room"}})
 	if gap.Kind != "Gap" || !strings.Contains(gap.Message, "5 entries are missing (3 to 9)") || !gap.ClockUntrusted {
-		t.Errorf("%+v", gap)
+		t.Errorf("event = %+v, want a gap of 5 entries (3 to 9) with an untrusted clock", gap)
 	}
 	alert := api.EventOf("roof", workload.Past{Kind: workload.PastAlert, Topic: "PodmanDown", Message: "raised: x", Trusted: true})
 	if alert.Kind != "Alert" || alert.Message != "PodmanDown raised: x" || alert.ClockUntrusted {
-		t.Errorf("%+v", alert)
+		t.Errorf("event = %+v, want the alert PodmanDown with a trusted clock", alert)
 	}
 }

@@ -28,9 +28,9 @@ func (f *freshness) Fresh(ctx context.Context) error {
 	return f.Freshness.Fresh(ctx)
 }
 
-// TestFresh: everything that is read, or that a change is decided on, is the
-// newest there is; what may be stale says as of when, and a change never may.
-func TestFresh(t *testing.T) {
+// TestReadsAreFreshOrMarkedStale: everything that is read, or that a change is decided on, is the newest there is; what
+// may be stale says as of when, and a change never may.
+func TestReadsAreFreshOrMarkedStale(t *testing.T) {
 	t.Parallel()
 	f := start(t)
 	f.Join("spare")
@@ -89,7 +89,7 @@ func TestFresh(t *testing.T) {
 			t.Errorf("%s, stale: %v, asked %d times", name, err, fresh.asked)
 		}
 		if err := do(t.Context(), s, auth.Principal{}); err == nil || fresh.asked > 3 || errors.Is(err, store.ErrNoQuorum) {
-			t.Errorf("%s by nobody: %v, asked %d times", name, err, fresh.asked)
+			t.Errorf("%s without permission: %v, asked %d times", name, err, fresh.asked)
 		}
 	}
 	for name, do := range reads {
@@ -112,8 +112,9 @@ func TestLoneMasterIsSlow(t *testing.T) {
 	}
 }
 
-// TestOutcome checks what the gate reports about a request that fails because of a change among the masters.
-func TestOutcome(t *testing.T) {
+// TestGateReportsWhetherARequestStarted checks what the gate reports about a request that fails because of a change
+// among the masters.
+func TestGateReportsWhetherARequestStarted(t *testing.T) {
 	t.Parallel()
 	s := start(t).Service
 	fresh := &freshness{Freshness: s.Freshness}

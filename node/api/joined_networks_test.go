@@ -29,8 +29,7 @@ func (appList) Apps() []workload.AppStatus {
 	return []workload.AppStatus{{Name: "shop"}, {Name: "zoo"}, {Name: "gone"}}
 }
 
-// TestJoinedNetworks: a network that is to change is told of where another app is on it.
-func TestJoinedNetworks(t *testing.T) {
+func TestChangeToASharedNetworkIsReported(t *testing.T) {
 	on := func(name string, networks map[string]workload.Network) workload.App {
 		service := workload.Service{Name: "web"}
 		for network := range networks {

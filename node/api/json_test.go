@@ -20,11 +20,11 @@ func TestNoNullLists(t *testing.T) {
 	} {
 		b, err := api.JSON(v)
 		if err != nil || !json.Valid(b) || strings.Contains(string(b), "null") {
-			t.Errorf("%s: %s, %v", name, b, err)
+			t.Errorf("%s: JSON = %s, %v, want valid JSON without null", name, b, err)
 		}
 	}
 	if b, err := api.JSON(nil); err != nil || string(b) != "null" {
-		t.Errorf("%s, %v", b, err)
+		t.Errorf("JSON(nil) = %s, %v, want null", b, err)
 	}
 	// Types that write their own JSON, and bytes, are left alone.
 	if b, err := api.JSON(struct {
@@ -33,7 +33,7 @@ func TestNoNullLists(t *testing.T) {
 		Raw json.RawMessage   `json:"raw"`
 		Key []byte            `json:"key"`
 	}{For: topology.Duration(time.Second), Raw: json.RawMessage(`{"a":null}`), Key: []byte{1}}); err != nil || string(b) != `{"at":"0001-01-01T00:00:00Z","for":"1s","raw":{"a":null},"key":"AQ=="}` {
-		t.Errorf("%s, %v", b, err)
+		t.Errorf("JSON = %s, %v, want each value in its own encoding", b, err)
 	}
 }
 
@@ -46,7 +46,7 @@ func TestJSONOnlyReads(t *testing.T) {
 		Pointer *leaf
 	}{map[string]leaf{"a": {}}, []leaf{{}}, &leaf{}}
 	if b, err := api.JSON(shared); err != nil || strings.Count(string(b), `"List":[]`) != 3 {
-		t.Errorf("%s, %v", b, err)
+		t.Errorf("JSON = %s, %v, want three empty lists", b, err)
 	}
 	if shared.Map["a"].List != nil || shared.Slice[0].List != nil || shared.Pointer.List != nil {
 		t.Errorf("it was written to: %#v, %#v", shared, shared.Pointer)

@@ -32,8 +32,7 @@ func (keptOnNodes) Volumes() []workload.KeptVolume {
 	}
 }
 
-// TestKeptVolumes: a volume on a node whose driver or options are to be others is told of, once.
-func TestKeptVolumes(t *testing.T) {
+func TestChangedVolumeOptionsAreReportedOnce(t *testing.T) {
 	size := map[string]string{"o": "size=1G"}
 	had := keptApp{app: workload.App{Name: "shop", Volumes: map[string]workload.Volume{"db": {}, "named": {Name: "old"}, "nowhere": {}}}}
 	for _, test := range []struct {

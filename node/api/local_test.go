@@ -20,16 +20,15 @@ func (unkeeping) Act(app string, _ []string, _ workload.LocalAction) (workload.L
 	return workload.LocalChange{Instances: []workload.InstanceStatus{{ID: "shop-web-1"}}, Unkept: "no space left on device"}, nil
 }
 
-// TestLocalAct tells what was done on this node alone, and that it is not on the disk.
-func TestLocalAct(t *testing.T) {
+func TestLocalActionReportsThatItWasNotSaved(t *testing.T) {
 	s := newSnapshot().serve(t, false)
 	s.LocalWork = unkeeping{}
 	root := auth.Local("n-sub", topology.RoleSub)
 	if d, err := api.StopApp.Run(t.Context(), s.Router, root, api.StopRequest{App: "shop"}); err != nil || !d.Changed || d.Unkept != "no space left on device" {
-		t.Errorf("%+v, %v", d, err)
+		t.Errorf("StopApp = %+v, %v, want a change that was not saved because the disk is full", d, err)
 	}
 	_, err := api.StopApp.Run(t.Context(), s.Router, root, api.StopRequest{App: "farm"})
 	if e := api.Classify(err); e == nil || e.Kind != api.KindNotFound || !strings.Contains(e.Hint, "piccolo app ls") {
-		t.Errorf("%+v", e)
+		t.Errorf("error = %+v, want KindNotFound with a hint to run piccolo app ls", e)
 	}
 }

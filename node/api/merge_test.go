@@ -82,9 +82,8 @@ func TestMergeIsInOrder(t *testing.T) {
 	})
 }
 
-// TestMergeWithFaults: a node that hangs, and one that breaks off, are told of in
-// their place, and the others' lines come.
-func TestMergeWithFaults(t *testing.T) {
+// TestMergeReportsFailedNodesAndContinues covers a node that hangs and one that disconnects.
+func TestMergeReportsFailedNodesAndContinues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		got, err := read(t.Context(), t, shop(func(c *stream.Conn, node string, _ workload.StreamRequest) {
@@ -103,7 +102,7 @@ func TestMergeWithFaults(t *testing.T) {
 			"sub:pic:no response from node sub for 10s: some lines are missing", "main:std:c",
 		}
 		if err != nil || !slices.Equal(got, want) {
-			t.Errorf("%q, %v", got, err)
+			t.Errorf("lines = %q, %v, want %q", got, err, want)
 		}
 		if took := time.Since(began); took > 11*time.Second {
 			t.Errorf("it took %s", took)
@@ -127,14 +126,14 @@ func TestMergeOfASlowBoard(t *testing.T) {
 		}
 		got, err := read(t.Context(), t, f, api.AppLogRequest{})
 		if want := []string{"sub:std:c2", "sub:std:c1", "sub:std:c0"}; err != nil || !slices.Equal(got, want) {
-			t.Errorf("%q, %v", got, err)
+			t.Errorf("lines = %q, %v, want %q", got, err, want)
 		}
 	})
 }
 
-// TestFollowing puts lines in order that come within the window, waits for no
-// quiet node, and takes up what comes later.
-func TestFollowing(t *testing.T) {
+// TestFollowedLogsAreOrderedWithinTheWindow puts lines in order that come within the window, waits for no quiet node,
+// and takes up what comes later.
+func TestFollowedLogsAreOrderedWithinTheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := shop(nil)
 		var late sync.Mutex
@@ -192,7 +191,7 @@ func TestFollowing(t *testing.T) {
 			texts = append(texts, h.text)
 		}
 		if strings.Join(texts, " ") != "first second again alone new" {
-			t.Fatalf("%v", got)
+			t.Fatalf("lines = %v, want first, second, again, alone, new", got)
 		}
 		if got[1].at > 300*time.Millisecond || got[3].at > time.Minute+300*time.Millisecond {
 			t.Errorf("lines wait too long: %v", got)
@@ -200,8 +199,7 @@ func TestFollowing(t *testing.T) {
 	})
 }
 
-// TestSlowReader: what nobody takes is not gathered.
-func TestSlowReader(t *testing.T) {
+func TestUnreadLogLinesDoNotAccumulate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		sent := 0
@@ -237,9 +235,9 @@ func TestSlowReader(t *testing.T) {
 	})
 }
 
-// TestLostMeanwhile: what a container wrote while its node was cut off is shown when the node is back, also where the
-// container has ended; where it was removed before that, a line says from when on it is missing.
-func TestLostMeanwhile(t *testing.T) {
+// TestLogsResumeWhenALostNodeReturns: what a container wrote while its node was cut off is shown when the node is back,
+// also where the container has ended; where it was removed before that, a line says from when on it is missing.
+func TestLogsResumeWhenALostNodeReturns(t *testing.T) {
 	lost := []string{"sub:std:a", "sub:pic:read logs of web-n-sub on sub: lost connection to the node"}
 	for name, c := range map[string]struct {
 		there bool
@@ -294,16 +292,16 @@ func TestLostMeanwhile(t *testing.T) {
 				}()
 				got, err := read(ctx, t, f, api.AppLogRequest{LogRequest: workload.LogRequest{Follow: true}, Changed: changed})
 				if !errors.Is(err, context.Canceled) || !slices.Equal(got, c.want) {
-					t.Errorf("%q, %v", got, err)
+					t.Errorf("lines = %q, %v, want %q and context.Canceled", got, err, c.want)
 				}
 			})
 		})
 	}
 }
 
-// TestNothingCameYet: a container that wrote nothing until its node was lost, or that could not be read at all, is read
-// again as it was asked for, and not from its first line on.
-func TestNothingCameYet(t *testing.T) {
+// TestEmptyLogIsRequestedAgain: a container that wrote nothing until its node was lost, or that could not be read at
+// all, is read again as it was asked for, and not from its first line on.
+func TestEmptyLogIsRequestedAgain(t *testing.T) {
 	for name, x := range map[string]struct {
 		tail int
 		ends bool // the first read, rather than to break off

@@ -44,8 +44,8 @@ func (networked) Links(context.Context) ([]NetworkLink, error) { return nil, nil
 
 func (networked) Hears(id string) bool { return id == "n-2" }
 
-// TestNetwork: each endpoint answers, or says why it does not.
-func TestNetwork(t *testing.T) {
+// TestNetworkExplainsUnavailableEndpoints: each endpoint answers, or says why it does not.
+func TestNetworkExplainsUnavailableEndpoints(t *testing.T) {
 	s := &Service{Options: Options{Knowledge: networked{}, Networking: networked{}}}
 	got, err := s.getNetwork(t.Context(), auth.Local("n-1", topology.RoleMaster), op.None{})
 	if err != nil {

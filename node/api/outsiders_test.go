@@ -24,9 +24,8 @@ func TestStoreErrorsHaveTheirKind(t *testing.T) {
 	}
 }
 
-// TestNamesAreNotTold: who may not read is answered the same for names that
-// exist and names that do not.
-func TestNamesAreNotTold(t *testing.T) {
+// TestNamesAreNotRevealed: who may not read is answered the same for names that exist and names that do not.
+func TestNamesAreNotRevealed(t *testing.T) {
 	t.Parallel()
 	f := start(t)
 	s := f.Service

@@ -110,7 +110,7 @@ func operations(f *cluster) []operation {
 		{"other logs", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return s.Logs(c, p, "main", workload.LogRequest{Container: "app"}, nil)
 		}, "UDyyyy", false},
-		{"logs of nobody", func(c context.Context, s *api.Service, p auth.Principal) error {
+		{"logs of an unknown node", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return reached(api.KindNotFound, s.Logs(c, p, "nobody", workload.LogRequest{Container: "app"}, nil))
 		}, "UDyyyy", false},
 		{"logs of an app", func(c context.Context, s *api.Service, p auth.Principal) error {
@@ -189,10 +189,9 @@ func operations(f *cluster) []operation {
 	}
 }
 
-// TestPermissions asks for everything as everybody, on a master. Who may not
-// has done nothing, and is on record, unless it is a stranger: strangers must
-// not be able to write to the flash.
-func TestPermissions(t *testing.T) {
+// TestDeniedRequestsChangeNothing asks for everything as everybody, on a master. Who may not has done nothing, and is
+// on record, unless it is a stranger: strangers must not be able to write to the flash.
+func TestDeniedRequestsChangeNothing(t *testing.T) {
 	f, _ := startRunning(t)
 	for _, o := range operations(f) {
 		for i, p := range principals(f) {
@@ -234,7 +233,7 @@ func TestEveryChangeIsRecorded(t *testing.T) {
 		}
 		administers := o.writes && strings.HasPrefix(o.may, "UDDyy")
 		if administers && (denied != 1 || f.audit[0].Outcome != "denied" || len(f.audit) != 2 || f.audit[1].Outcome != outcome) {
-			t.Errorf("%s: %+v", o.name, f.audit)
+			t.Errorf("%s: audit log = %+v, want one denial and then the outcome %v", o.name, f.audit, outcome)
 		}
 		if !o.writes && len(f.audit) > 0 {
 			t.Errorf("%s only reads, and was recorded", o.name)
@@ -242,9 +241,9 @@ func TestEveryChangeIsRecorded(t *testing.T) {
 	}
 }
 
-// TestOnASub: what only a master can do is refused with the way to one, and
-// reading works.
-func TestOnASub(t *testing.T) {
+// TestSubServesReadsAndRefusesMasterOperations: what only a master can do is refused with the way to one, and reading
+// works.
+func TestSubServesReadsAndRefusesMasterOperations(t *testing.T) {
 	f, _ := startRunning(t)
 	s := f.board.SubService()
 	root := auth.Local(f.board.ID, topology.RoleSub)

@@ -21,7 +21,7 @@ import (
 
 func ptr[T any](v T) *T { return &v }
 
-func TestNew(t *testing.T) {
+func TestNewNamesMissingOptions(t *testing.T) {
 	f := newSnapshot()
 	for field, o := range map[string]api.Options{"Knowledge": {Self: self{f, "n-1"}}, "Self": {Knowledge: f}} {
 		if _, err := api.New(o); err == nil || !strings.Contains(err.Error(), field+" is missing") {
@@ -30,7 +30,7 @@ func TestNew(t *testing.T) {
 	}
 }
 
-func TestLists(t *testing.T) {
+func TestListsAreSorted(t *testing.T) {
 	s := newSnapshot().serve(t, true)
 	nodes, err := api.ListNodes.Run(t.Context(), s.Router, admin, op.None{})
 	if err != nil || !slices.IsSortedFunc(nodes, func(a, b topology.Node) int { return strings.Compare(a.Name, b.Name) }) {
@@ -73,21 +73,21 @@ func TestAlertsThatMatterFirst(t *testing.T) {
 			got = append(got, a.ID)
 		}
 		if want := []string{"new error", "old error", "warning", "info"}; !slices.Equal(got, want) {
-			t.Errorf("%s: %q", what, got)
+			t.Errorf("%s: alerts = %q, want %q", what, got, want)
 		}
 	}
 }
 
-// TestFind: by id before name, and a reference that fits nothing is named
-// without being repeated at length.
-func TestFind(t *testing.T) {
+// TestNodeIsFoundByIDBeforeName: by id before name, and a reference that fits nothing is named without being repeated
+// at length.
+func TestNodeIsFoundByIDBeforeName(t *testing.T) {
 	t.Parallel()
 	f := start(t)
 	other := f.Join(f.board.ID) // named after another node's ID
 	s := f.Service
 	for ref, id := range map[string]string{f.board.ID: f.board.ID, "board": f.board.ID, other.ID: other.ID} {
 		if n, err := api.GetNode.Run(t.Context(), s.Router, admin, ref); err != nil || n.ID != id {
-			t.Errorf("%s: %s, %v", ref, n.ID, err)
+			t.Errorf("GetNode(%s) = %s, %v, want %s", ref, n.ID, err, id)
 		}
 	}
 	for _, ref := range []string{"", "nobody", "BOARD", strings.Repeat("x", 10000)} {
@@ -96,7 +96,7 @@ func TestFind(t *testing.T) {
 			"remove": err1(api.RemoveNode.Run(t.Context(), s.Router, admin, ref)),
 		} {
 			if kindOf(err) != api.KindNotFound || !strings.Contains(err.Error(), "piccolo node ls") || len(err.Error()) > 300 {
-				t.Errorf("%s %.10q: %v", name, ref, err)
+				t.Errorf("%s %.10q: error = %v, want a short KindNotFound that suggests piccolo node ls", name, ref, err)
 			}
 		}
 	}
@@ -107,7 +107,7 @@ func TestFind(t *testing.T) {
 	}
 }
 
-func TestPatchNode(t *testing.T) {
+func TestPatchNodeAllowsOnlyValidChanges(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	for name, status := range map[string]topology.NodeStatus{"sub": topology.StatusReady, "down": topology.StatusNotReady, "wait": topology.StatusPending} {
@@ -157,20 +157,20 @@ func TestPatchNode(t *testing.T) {
 	}
 }
 
-func TestRemoveNode(t *testing.T) {
+func TestRemovedNodeBecomesTerminating(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	for status, want := range map[topology.NodeStatus]string{topology.StatusReady: "removed", topology.StatusPending: "rejected", topology.StatusMaintenance: "removed"} {
 		node := c.nodeIn(t, strings.ToLower(string(status)), status)
 		if n, err := api.RemoveNode.Run(t.Context(), c.Service.Router, admin, node.Name); err != nil || n.Status != topology.StatusTerminating {
-			t.Errorf("%s: %+v, %v", status, n, err)
+			t.Errorf("%s: RemoveNode = %+v, %v, want a terminating node", status, n, err)
 		}
 		_, err := c.Master.Register(t.Context(), node.ID, node.Registration())
 		c.WantError(err, api.KindDenied, want+" by admin root")
 	}
 }
 
-func TestPutTopology(t *testing.T) {
+func TestPutTopologyRefusesInvalidChanges(t *testing.T) {
 	t.Parallel()
 	f := start(t)
 	first := f.Master.Topology()
@@ -209,7 +209,7 @@ func TestPutTopology(t *testing.T) {
 	}
 }
 
-func TestTokens(t *testing.T) {
+func TestJoinTokensAreValidatedAndKeptSecret(t *testing.T) {
 	t.Parallel()
 	f, now := start(t), time.Now().Truncate(time.Second)
 	f.Service.Now = func() time.Time { return now }
@@ -230,21 +230,21 @@ func TestTokens(t *testing.T) {
 		got, err := api.CreateToken.Run(t.Context(), f.Service.Router, admin, try.request)
 		if try.hint != "" {
 			if kindOf(err) != api.KindInvalid || !strings.Contains(err.Error(), try.hint) || f.wrote {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: error = %v, wrote = %t, want an invalid request with %q and no write", name, err, f.wrote, try.hint)
 			}
 			continue
 		}
 		if err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: error = %v, want none", name, err)
 			continue
 		}
 		token, parseErr := auth.ParseJoinToken(got.Token)
 		if parseErr != nil || token.ID != got.ID || got.Hash != "" || !f.wrote || got.JoinCommand != "piccolo join 127.0.0.1:7443 --token "+got.Token+map[topology.Role]string{topology.RoleMaster: " --role master"}[got.Role] {
-			t.Errorf("%s: %+v, %v", name, got, parseErr)
+			t.Errorf("%s: created %+v (parse error %v), want a stored token with its join command and no hash", name, got, parseErr)
 		}
 		want := cmp.Or(time.Duration(try.request.TTL), 24*time.Hour)
 		if got.ExpiresAt.Sub(now) != want || got.Role != cmp.Or(try.request.Role, topology.RoleSub) {
-			t.Errorf("%s: %+v", name, got)
+			t.Errorf("%s: created %+v, want the requested role and a lifetime of %v", name, got, want)
 		}
 	}
 	s := f.Service
@@ -255,11 +255,11 @@ func TestTokens(t *testing.T) {
 	}
 	list, err := api.ListTokens.Run(t.Context(), s.Router, admin, op.None{})
 	if err != nil || len(list) != 7 || !slices.IsSortedFunc(list, func(a, b auth.JoinRecord) int { return b.ExpiresAt.Compare(a.ExpiresAt) }) {
-		t.Errorf("%v, %v", list, err)
+		t.Errorf("tokens = %v, %v, want 7, latest expiry first", list, err)
 	}
 	for _, r := range list {
 		if r.Hash != "" {
-			t.Error("the list tells hashes")
+			t.Error("the list contains hashes")
 		}
 	}
 	for _, e := range f.audit {
@@ -269,9 +269,7 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// TestStats: a node that does not answer leaves its containers without
-// figures, and nobody else's.
-func TestStats(t *testing.T) {
+func TestSilentNodeOmitsOnlyItsOwnStats(t *testing.T) {
 	f := newSnapshot()
 	f.stats = func(_ context.Context, node string) (map[string]workload.ContainerStats, error) {
 		if node == "n-main" {
@@ -291,10 +289,10 @@ func TestStats(t *testing.T) {
 		}
 	}
 	if want := map[string]float64{"c1": 1, "c2": 2}; !reflect.DeepEqual(got, want) {
-		t.Errorf("%v", got)
+		t.Errorf("stats = %v, want %v", got, want)
 	}
 	if list, _ := api.ListContainers.Run(t.Context(), s.Router, admin, api.ContainersQuery{}); list[0].Stats != nil {
-		t.Error("figures that nobody asked for")
+		t.Error("got stats although none were requested")
 	}
 	s.Figures = nil
 	if _, err := api.ListContainers.Run(t.Context(), s.Router, admin, api.ContainersQuery{Stats: true}); err != nil {
@@ -302,7 +300,7 @@ func TestStats(t *testing.T) {
 	}
 }
 
-func TestStatus(t *testing.T) {
+func TestStatusSummarizesTheCluster(t *testing.T) {
 	f := newSnapshot()
 	f.asOf = ptr(now())
 	f.list = append(f.list, workload.Container{ID: "c4", State: "running", Node: "n-down", AsOf: ptr(now())}) // on a lost board
@@ -312,18 +310,18 @@ func TestStatus(t *testing.T) {
 	}
 	want := map[topology.NodeStatus]int{topology.StatusReady: 2, topology.StatusNotReady: 1, topology.StatusMaintenance: 1, topology.StatusPending: 1}
 	if !reflect.DeepEqual(st.Nodes, want) || st.Containers != 4 || st.Running != 2 || len(st.Alerts) != 2 || st.Self.ID != "n-main" || !st.AsOf.Equal(now()) {
-		t.Errorf("%+v", st)
+		t.Errorf("status = %+v, want the current one of n-main: nodes %v, 2 of 4 containers running, 2 alerts", st, want)
 	}
 	if len(st.Advice) != 3 || !strings.HasPrefix(st.Advice[0], "down is NotReady (Unreachable): ") || !strings.Contains(st.Advice[1], "no failover") || !strings.Contains(st.Advice[2], "1 node(s) wait") {
-		t.Errorf("%q", st.Advice)
+		t.Errorf("advice = %q, want the unreachable node, the missing failover and the pending node", st.Advice)
 	}
 }
 
-func TestEvents(t *testing.T) {
+func TestEventQueriesAreValidated(t *testing.T) {
 	s := newSnapshot().serve(t, true)
 	list, err := api.ListEvents.Run(t.Context(), s.Router, admin, api.EventsRequest{Log: oneEvent, EventQuery: api.EventQuery{Limit: 1}})
 	if err != nil || len(list) != 1 || list[0].Kind != "NodeStatus" {
-		t.Errorf("%v, %v", list, err)
+		t.Errorf("events = %v, %v, want one NodeStatus", list, err)
 	}
 	for _, limit := range []int{-1, api.MaxEvents + 1} {
 		if _, err := api.ListEvents.Run(t.Context(), s.Router, admin, api.EventsRequest{Log: oneEvent, EventQuery: api.EventQuery{Limit: limit}}); kindOf(err) != api.KindInvalid {

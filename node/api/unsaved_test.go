@@ -7,7 +7,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestUnsavedData(t *testing.T) {
+func TestDataWithoutABackupIsListed(t *testing.T) {
 	bind := func(source, target string, readOnly bool) workload.Mount {
 		return workload.Mount{Type: workload.MountBind, Source: source, Target: target, ReadOnly: readOnly}
 	}

@@ -11,21 +11,21 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestOutputOfAHealthCheck(t *testing.T) {
-	const told, output = "its health check failed 3 times in a row", ": no answer from db://me:hunter2@db"
-	if now := workload.CheckFailed(3, output[2:]); now != told+output {
-		t.Errorf("a node says %q, one of format 0 %q", now, told+output)
+func TestHealthCheckOutputIsHiddenFromViewers(t *testing.T) {
+	const cause, output = "its health check failed 3 times in a row", ": no answer from db://me:hunter2@db"
+	if now := workload.CheckFailed(3, output[2:]); now != cause+output {
+		t.Errorf("a node says %q, one of format 0 %q", now, cause+output)
 	}
-	for role, want := range map[auth.Role]string{auth.RoleViewer: told, auth.RoleOperator: told + output} {
+	for role, want := range map[auth.Role]string{auth.RoleViewer: cause, auth.RoleOperator: cause + output} {
 		p := auth.Principal{Kind: auth.KindUser, ID: "anna", Rights: &auth.Rights{Role: role}}
-		app, instance, event := workload.AppStatus{Reason: told + output}, workload.InstanceStatus{Reason: told + output}, Event{Message: told + output}
+		app, instance, event := workload.AppStatus{Reason: cause + output}, workload.InstanceStatus{Reason: cause + output}, Event{Message: cause + output}
 		if !seeApp(p, &app) || !seeInstance(p, &instance) || !seeEvent(p, &event) || app.Reason != want || instance.Reason != want || event.Message != want {
 			t.Errorf("a %s sees %q, %q and %q", role, app.Reason, instance.Reason, event.Message)
 		}
-		summary := []workload.AppSummary{{Reason: told + output}}
+		summary := []workload.AppSummary{{Reason: cause + output}}
 		child := workload.ChildCluster{Summary: workload.ClusterSummary{Apps: summary}}
-		given := workload.ClusterAppStatus{Clusters: []workload.ClusterAppState{{Reason: told + output}}}
-		if !seeChild(p, &child) || !seeClusterApp(p, &given) || child.Summary.Apps[0].Reason != want || given.Clusters[0].Reason != want || summary[0].Reason != told+output {
+		given := workload.ClusterAppStatus{Clusters: []workload.ClusterAppState{{Reason: cause + output}}}
+		if !seeChild(p, &child) || !seeClusterApp(p, &given) || child.Summary.Apps[0].Reason != want || given.Clusters[0].Reason != want || summary[0].Reason != cause+output {
 			t.Errorf("of a child a %s sees %+v and %+v", role, child, given)
 		}
 	}

@@ -119,7 +119,7 @@ func limited(t testing.TB) context.Context {
 	return ctx
 }
 
-func TestAgentCalls(t *testing.T) {
+func TestAgentCallsReachMaster(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	a, id := dialAgent(t, m)
@@ -175,8 +175,8 @@ func TestAgentSession(t *testing.T) {
 	}
 }
 
-// TestMasterStops checks that the session and all further calls fail.
-func TestMasterStops(t *testing.T) {
+// TestCallsFailAfterMasterStops checks that the session and all further calls fail.
+func TestCallsFailAfterMasterStops(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	a, id := dialAgent(t, m)
@@ -190,8 +190,7 @@ func TestMasterStops(t *testing.T) {
 	}
 }
 
-// TestAgentErrors come back as what they were.
-func TestAgentErrors(t *testing.T) {
+func TestAgentErrorsKeepTheirCause(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	a, id := dialAgent(t, m)
@@ -212,7 +211,7 @@ func TestAgentErrors(t *testing.T) {
 		"attach":   a.Attach(limited(t), m.board.Hello(), func(workload.Notice) {}, nil),
 	} {
 		if !errors.Is(err, topology.ErrRemoved) || !strings.Contains(err.Error(), "by admin anna") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: error = %v, want ErrRemoved by admin anna", name, err)
 		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Nanosecond)
@@ -256,14 +255,14 @@ func TestDialAgentRefuses(t *testing.T) {
 		want    error
 	}{
 		"another cluster": {limited(t), other.address, pki.ErrOtherCluster}, "not piccolo": {limited(t), talker.Addr().String(), pki.ErrNotPiccolo},
-		"silence": {short, silent.Addr().String(), context.DeadlineExceeded}, "nobody": {limited(t), closed.Addr().String(), nil},
+		"silence": {short, silent.Addr().String(), context.DeadlineExceeded}, "closed port": {limited(t), closed.Addr().String(), nil},
 	} {
 		a, err := client.DialAgent(try.ctx, try.address, config)
 		if err == nil {
 			_ = a.Close()
 			t.Errorf("%s: connected", name)
 		} else if try.want != nil && !errors.Is(err, try.want) || !strings.Contains(err.Error(), try.address) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: error = %v, want one that names %s (cause: %v)", name, err, try.address, try.want)
 		}
 	}
 }
@@ -278,8 +277,8 @@ func TestCloseWithoutACall(t *testing.T) {
 	m.stop() // would wait for a connection that is open
 }
 
-// TestSilence checks that Silence grows on an idle connection until the master's ping resets it.
-func TestSilence(t *testing.T) {
+// TestPingResetsSilence checks that Silence grows on an idle connection until the master's ping resets it.
+func TestPingResetsSilence(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	a, _ := dialAgent(t, m)

@@ -42,9 +42,8 @@ func (b *bundles) Prepare(context.Context) (api.Bundle, error) {
 	return next, next.refusal
 }
 
-// TestSaveBackup: a whole one comes through, and one that breaks off is an
-// error, whoever broke it.
-func TestSaveBackup(t *testing.T) {
+// TestTruncatedBackupFails checks that a complete backup is saved, and that an interruption on either side is an error.
+func TestTruncatedBackupFails(t *testing.T) {
 	t.Parallel()
 	c, backups := start(t), &bundles{}
 	c.Service.Backups = backups

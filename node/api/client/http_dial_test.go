@@ -16,8 +16,8 @@ import (
 	"piccolo.io/piccolo/store/storeerr"
 )
 
-// nobody is an address at which nothing listens.
-func nobody(t testing.TB) string {
+// closedAddress is an address at which nothing listens.
+func closedAddress(t testing.TB) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -31,14 +31,14 @@ func TestAnotherMasterAnswersForALostOne(t *testing.T) {
 	first, _, lose := c.Serve()
 	second, _, _ := c.Serve()
 	lost, left := first.Addr().String(), second.Addr().String()
-	var told []string
+	var fallbacks []string
 	x := newHTTP(t, client.HTTPOptions{
-		Server: "https://" + lost, Fallbacks: []string{"https://" + nobody(t), "https://" + left}, TLS: c.ClientTLS(nil), Token: c.Token,
-		FellBack: func(silent, answers string) { told = append(told, silent+" "+answers) },
+		Server: "https://" + lost, Fallbacks: []string{"https://" + closedAddress(t), "https://" + left}, TLS: c.ClientTLS(nil), Token: c.Token,
+		FellBack: func(silent, answers string) { fallbacks = append(fallbacks, silent+" "+answers) },
 	})
 	topo, err := x.Topology(t.Context())
-	if err != nil || len(told) > 0 {
-		t.Fatalf("%v; told %q", err, told)
+	if err != nil || len(fallbacks) > 0 {
+		t.Fatalf("error %v, fallbacks %q; want neither", err, fallbacks)
 	}
 	lose()
 	topo.Value.Name = "farm"
@@ -51,8 +51,8 @@ func TestAnotherMasterAnswersForALostOne(t *testing.T) {
 	if err := x.Watch(t.Context(), nil, "", func(feed.Change) error { return enough }); err != enough {
 		t.Errorf("watch: %v", err)
 	}
-	if !slices.Equal(told, []string{lost + " " + left}) {
-		t.Errorf("told %q, want once that %s answers for %s", told, left, lost)
+	if !slices.Equal(fallbacks, []string{lost + " " + left}) {
+		t.Errorf("fallbacks = %q, want once that %s answers for %s", fallbacks, left, lost)
 	}
 }
 
@@ -81,8 +81,8 @@ func TestWhenAnotherMasterIsAsked(t *testing.T) {
 		"demoted":       {demoted.Listener.Addr().String(), good, true, "", ""},
 		"other cluster": {foreign.Addr().String(), good, true, api.KindDenied, "does not belong to the pinned cluster"},
 		"refusal":       {good, good, false, api.KindUnauthenticated, "token"},
-		"none is left":  {nobody(t), nobody(t), true, api.KindUnavailable, "no other master is reachable"},
-		"no other one":  {nobody(t), foreign.Addr().String(), true, api.KindUnavailable, "no other master is reachable"},
+		"none is left":  {closedAddress(t), closedAddress(t), true, api.KindUnavailable, "no other master is reachable"},
+		"no other one":  {closedAddress(t), foreign.Addr().String(), true, api.KindUnavailable, "no other master is reachable"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -28,9 +28,8 @@ func (h halfReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// TestBlobs: an upload goes on where it broke off, and so does a download; a node
-// may read and not write.
-func TestBlobs(t *testing.T) {
+// TestBlobTransfersResume also checks that a node may read blobs but not write them.
+func TestBlobTransfersResume(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	s, socket, _ := c.Serve()
@@ -52,7 +51,7 @@ func TestBlobs(t *testing.T) {
 	runtest.Until(t, "the resumed upload", func() bool { // it conflicts until the server has closed the first one
 		u, err := h.BlobUpload(t.Context(), digest)
 		if err != nil || u.Complete || u.Offset > 500_000 {
-			t.Fatalf("%+v, %v", u, err)
+			t.Fatalf("upload = %+v, %v, want it incomplete at an offset of at most 500000", u, err)
 		}
 		if u.Offset > 0 {
 			u, err = h.WriteBlob(t.Context(), digest, u.Offset, size, bytes.NewReader(content[u.Offset:]))

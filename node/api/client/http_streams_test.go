@@ -21,7 +21,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestLogs(t *testing.T) {
+func TestLogsAreDelivered(t *testing.T) {
 	t.Parallel()
 	c := start(t).withWeb()
 	s, _, _ := c.Serve()
@@ -34,7 +34,7 @@ func TestLogs(t *testing.T) {
 	must(t, err)
 	for _, l := range got {
 		if l.Text != "hello" || l.NodeName != "board" || l.Container != "web" || l.Service != "web" || l.Slot != 1 {
-			t.Errorf("%+v", l)
+			t.Errorf("line = %+v, want hello from slot 1 of web on board", l)
 		}
 	}
 	if len(got) != 2 {
@@ -78,7 +78,7 @@ func TestLogsThatBreakOff(t *testing.T) {
 			c := newHTTP(t, client.HTTPOptions{Socket: fake(t, x.send), Silence: 300 * time.Millisecond})
 			_, err := c.AppLogs(t.Context(), "shop", "", workload.LogRequest{}, func(workload.LogLine) error { return nil })
 			if err == nil || !strings.Contains(err.Error(), x.says) {
-				t.Errorf("%v", err)
+				t.Errorf("error = %v, want it to contain %q", err, x.says)
 			}
 		})
 	}
@@ -103,7 +103,7 @@ func TestLogsOfARevokedToken(t *testing.T) {
 	}
 }
 
-func TestExec(t *testing.T) {
+func TestExecRelaysIOAndExitCode(t *testing.T) {
 	t.Parallel()
 	c := start(t).withWeb()
 	h := c.Handler(func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
@@ -113,7 +113,7 @@ func TestExec(t *testing.T) {
 	r := workload.ExecRequest{Container: "web", Command: []string{"cat", "--password=hush"}, Stdin: true}
 	code, err := conn.Exec(t.Context(), "board", r, client.Terminal{Stdin: strings.NewReader("typed"), Stdout: &out, Stderr: &errs})
 	if err != nil || code != 3 || out.String() != "typed" || errs.Len() > 0 {
-		t.Errorf("%d, %q, %q, %v", code, &out, &errs, err)
+		t.Errorf("exit code %d, stdout %q, stderr %q, error %v; want code 3 and only \"typed\" on stdout", code, &out, &errs, err)
 	}
 	c.WantAudit("admin containers:exec exec shop/web/1: cat: ok")
 	// Without an end of its input the command would wait for ever.

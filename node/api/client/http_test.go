@@ -63,7 +63,7 @@ func isError(t testing.TB, err error, kind api.Kind, says string) {
 	}
 }
 
-func TestEveryCall(t *testing.T) {
+func TestEveryCallSucceeds(t *testing.T) {
 	t.Parallel()
 	c := start(t).withWeb()
 	s, socket, _ := c.Serve()
@@ -140,7 +140,7 @@ func TestEveryCall(t *testing.T) {
 	}
 }
 
-func TestStaleAnswer(t *testing.T) {
+func TestStaleAnswerHasItsTime(t *testing.T) {
 	t.Parallel()
 	c := startSub(t)
 	_, socket, _ := c.Serve()
@@ -212,7 +212,7 @@ func TestServerThatCannotBeReached(t *testing.T) {
 			_, err := client.Nodes(t.Context())
 			isError(t, err, x.kind, x.says)
 			if err != nil && strings.Contains(err.Error(), "hush") {
-				t.Errorf("the error tells the token: %v", err)
+				t.Errorf("the error reveals the token: %v", err)
 			}
 			if x.o.Timeout == 0 {
 				isError(t, client.Watch(t.Context(), nil, "", nil), x.kind, x.says)
@@ -226,7 +226,7 @@ func withCertificate(config, from *tls.Config) *tls.Config {
 	return config
 }
 
-func TestOptions(t *testing.T) {
+func TestBadOptionsAreRefused(t *testing.T) {
 	for name, o := range map[string]client.HTTPOptions{
 		"nothing": {},
 		"both":    {Socket: "/x", Server: "https://x"},
@@ -266,8 +266,9 @@ func refuse(w http.ResponseWriter, err error) {
 	_ = json.NewEncoder(w).Encode(p)
 }
 
-// TestRepeats checks which requests are sent again after one failure, and which report an unknown outcome.
-func TestRepeats(t *testing.T) {
+// TestOnlySafeRequestsRepeat checks which requests are sent again after one failure, and which report an unknown
+// outcome.
+func TestOnlySafeRequestsRepeat(t *testing.T) {
 	t.Parallel()
 	shop := workload.App{Name: "shop"}
 	long := op.Op[op.None, op.None]{Route: "POST /api/v1/work", Flags: op.Long}
@@ -319,8 +320,9 @@ func TestRepeats(t *testing.T) {
 	}
 }
 
-// TestRepeatsEnd checks the error of the last attempt: it must not hide that an earlier one may have taken effect.
-func TestRepeatsEnd(t *testing.T) {
+// TestUnknownOutcomeIsKept checks the error of the last attempt: it must not hide that an earlier one may have taken
+// effect.
+func TestUnknownOutcomeIsKept(t *testing.T) {
 	t.Parallel()
 	var deploys atomic.Int32
 	c := newHTTP(t, client.HTTPOptions{Timeout: patience, Socket: fake(t, func(w http.ResponseWriter, r *http.Request) {
@@ -343,7 +345,7 @@ func TestRepeatsEnd(t *testing.T) {
 	}
 }
 
-func TestAnswersOfOthers(t *testing.T) {
+func TestForeignResponsesAreErrors(t *testing.T) {
 	for name, x := range map[string]struct {
 		h    http.HandlerFunc
 		says string

@@ -18,7 +18,7 @@ import (
 	"piccolo.io/piccolo/node/api/rest"
 )
 
-// watching runs Watch and hands out what it tells.
+// watching runs Watch and passes on the changes that it reports.
 type watching struct {
 	t       testing.TB
 	changes chan feed.Change
@@ -180,7 +180,7 @@ func TestWatchWithBrokenStreams(t *testing.T) {
 }
 
 // FuzzStream: whatever a server sends, Watch ends or goes on, and what it
-// tells has a type.
+// reports has a type.
 func FuzzStream(f *testing.F) {
 	for _, s := range []string{"", "data:{}\n\n", "event:node\nid:a-1\ndata:{\"type\":\"put\"}\n\n", "id\n\n", ":\n\n", "data:{\"type\":\"put\",\"object\":{\"a\":[1,\n\n", "id:a\x00b\ndata:{\"type\":\"x\"}\n\n", "\ufeffdata:{\"type\":\"put\"}\r\rretry:1\r\n\r\n"} {
 		f.Add([]byte(s))

@@ -45,7 +45,7 @@ func TestPageHasItsPolicy(t *testing.T) {
 	}
 }
 
-func TestFiles(t *testing.T) {
+func TestFilesAreServedWithGzipAndETags(t *testing.T) {
 	f := NewFiles(Options{CA: []byte("a certificate")})
 	plain, packed := serve(f, "GET", "/ui/app.js", "Accept-Encoding", "gzip;q=0"), serve(f, "GET", "/ui/app.js", "Accept-Encoding", "br, gzip")
 	z, err := gzip.NewReader(packed.Body)
@@ -65,13 +65,14 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// TestBudgets limits the compressed size of all files, and of the overview page with everything it loads up front.
-func TestBudgets(t *testing.T) {
+// TestFilesFitTheirBudgets limits the compressed size of all files, and of the overview page with everything it loads
+// up front.
+func TestFilesFitTheirBudgets(t *testing.T) {
 	f := NewFiles(Options{})
 	size := func(name string) int {
 		w := serve(f, "GET", Path+name, "Accept-Encoding", "gzip")
 		if w.Code != 200 {
-			t.Errorf("%s: %d", name, w.Code)
+			t.Errorf("%s: status = %d, want 200", name, w.Code)
 		}
 		return w.Body.Len()
 	}

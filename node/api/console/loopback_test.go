@@ -20,7 +20,7 @@ func (m teapot) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func TestLoopbackWantsItsKey(t *testing.T) {
+func TestLoopbackRequiresItsKey(t *testing.T) {
 	const here = "http://127.0.0.1:5000"
 	l := NewLoopback(netip.MustParseAddrPort("127.0.0.1:5000"), teapot{t})
 	_, key, _ := strings.Cut(l.URL(), Path+"#proof=")

@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-func TestSessionsEnd(t *testing.T) {
+func TestSessionsExpire(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "store.key")
 	if err := store.CreateKeyFile(path); err != nil {
 		t.Fatal(err)
@@ -44,7 +44,7 @@ func TestSessionsEnd(t *testing.T) {
 	} {
 		got, err := x.open(x.text)
 		if x.says == "" && (err != nil || got != s) || x.says != "" && !rejected(err, x.says) {
-			t.Errorf("%s: %v, %v", name, got, err)
+			t.Errorf("%s: session = %v, %v, want the rejection %q, or the original session if that is empty", name, got, err, x.says)
 		}
 	}
 }

@@ -138,7 +138,7 @@ func TestNothingOfTheMasterIsRead(t *testing.T) {
 	}
 }
 
-func TestBadUploads(t *testing.T) {
+func TestBadUploadsAreRefused(t *testing.T) {
 	growing := "V0=0123456789"
 	for i := 1; i <= 8; i++ { // a gigabyte
 		growing += fmt.Sprintf("\nV%d=%s", i, strings.Repeat(fmt.Sprintf("${V%d}", i-1), 10))

@@ -36,8 +36,8 @@ func subscribe(t testing.TB, h *Hub, lastID string, kinds ...string) *Subscripti
 	return s
 }
 
-// told renders changes in short: "put node a 1".
-func told(list []Change) []string {
+// summarize renders changes in short: "put node a 1".
+func summarize(list []Change) []string {
 	var out []string
 	for _, c := range list {
 		out = append(out, strings.TrimSpace(strings.Join([]string{c.Type, c.Kind, c.Key, string(c.Object)}, " ")))
@@ -62,7 +62,7 @@ func TestSnapshotIsOrderedAndComplete(t *testing.T) {
 	must(t, h.Publish(KindTopology, "t", map[string]string{"name": "x"}))
 	s := subscribe(t, h, "")
 	backlog := s.Backlog()
-	equal(t, told(backlog), []string{"reset", `put topology t {"name":"x"}`, "put node a 1", "put node b 2", "put container n/c 3", "synced"})
+	equal(t, summarize(backlog), []string{"reset", `put topology t {"name":"x"}`, "put node a 1", "put node b 2", "put container n/c 3", "synced"})
 	for _, c := range backlog[:len(backlog)-1] {
 		if c.ID != "" {
 			t.Errorf("%s %s of a snapshot has the id %q: a reader cut here would resume in the middle", c.Type, c.Key, c.ID)
@@ -85,7 +85,7 @@ func TestChangesArriveWithoutDelay(t *testing.T) {
 		if len(s.Changes()) != 2 {
 			t.Fatalf("%d changes wait, want 2", len(s.Changes()))
 		}
-		equal(t, told([]Change{<-s.Changes(), <-s.Changes()}), []string{"put node a 1", "delete node a"})
+		equal(t, summarize([]Change{<-s.Changes(), <-s.Changes()}), []string{"put node a 1", "delete node a"})
 	})
 }
 
@@ -104,15 +104,15 @@ func TestEqualJSONIsNoChange(t *testing.T) {
 	}
 }
 
-func TestReplace(t *testing.T) {
+func TestReplacePublishesOnlyDifferences(t *testing.T) {
 	h := newHub(t, Options{})
 	must(t, h.Replace(KindContainer, "n1/", map[string]any{"n1/a": 1, "n1/b": 2}))
 	must(t, h.Publish(KindContainer, "n2/a", 9))
 	s := subscribe(t, h, h.now().String())
 	must(t, h.Replace(KindContainer, "n1/", map[string]any{"n1/b": 2, "n1/c": 3}))
-	equal(t, told([]Change{<-s.Changes(), <-s.Changes()}), []string{"delete container n1/a", "put container n1/c 3"})
+	equal(t, summarize([]Change{<-s.Changes(), <-s.Changes()}), []string{"delete container n1/a", "put container n1/c 3"})
 	must(t, h.Replace(KindContainer, "n1/", nil))
-	equal(t, told([]Change{<-s.Changes(), <-s.Changes()}), []string{"delete container n1/b", "delete container n1/c"})
+	equal(t, summarize([]Change{<-s.Changes(), <-s.Changes()}), []string{"delete container n1/b", "delete container n1/c"})
 	before := h.now()
 	if err := h.Replace(KindContainer, "n1/", map[string]any{"n1/z": 1, "n2/a": 1}); err == nil {
 		t.Error("a key outside the prefix was accepted")
@@ -125,7 +125,7 @@ func TestReplace(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestHubRefusesInvalidInput(t *testing.T) {
 	h := newHub(t, Options{MaxSubscribers: 1})
 	for name, err := range map[string]error{
 		"publish unknown": h.Publish("nodes", "a", 1),
@@ -178,7 +178,7 @@ func TestSlowReaderIsCut(t *testing.T) {
 	}
 }
 
-func TestEndings(t *testing.T) {
+func TestSubscriptionClosesWithContextOrHub(t *testing.T) {
 	h := newHub(t, Options{})
 	ctx, cancel := context.WithCancelCause(t.Context())
 	s, err := h.Subscribe(ctx, nil, "")
@@ -201,7 +201,7 @@ func TestEndings(t *testing.T) {
 	h.Close()
 }
 
-func TestManyAtOnce(t *testing.T) {
+func TestConcurrentChangesArriveInOrder(t *testing.T) {
 	h := newHub(t, Options{Queue: 10_000})
 	s := subscribe(t, h, "")
 	var wg sync.WaitGroup

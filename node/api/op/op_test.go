@@ -46,7 +46,7 @@ var put = op.Op[request, string]{
 	Audit: func(r request) (string, string) { return "put", r.Name },
 }
 
-func TestEncode(t *testing.T) {
+func TestEncodeBuildsPathAndBody(t *testing.T) {
 	path, body := put.Spec().Encode(request{Name: "a/b", Tags: []string{"x", "y z"}})
 	if _, whole := body.(request); path != "/notes/a%2Fb?last=0s&tag=x&tag=y+z" || !whole {
 		t.Errorf("got %s with %#v", path, body)

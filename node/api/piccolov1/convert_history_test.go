@@ -10,8 +10,8 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestHistoryOnTheWire: nothing of what happened is lost on its way.
-func TestHistoryOnTheWire(t *testing.T) {
+// TestHistorySurvivesTheWire: nothing of what happened is lost on its way.
+func TestHistorySurvivesTheWire(t *testing.T) {
 	want := workload.History{Node: "n-1", Log: "log", Live: true, Entries: []workload.Past{
 		{
 			Sequence: 1 << 40, Boot: "b", Up: 90 * time.Hour, At: time.Date(2026, 5, 4, 12, 0, 0, 7, time.UTC), Trusted: true, Kind: workload.PastEvent,
@@ -32,6 +32,6 @@ func TestHistoryOnTheWire(t *testing.T) {
 	}
 	reply := workload.HeartbeatReply{History: workload.HistoryReply{Received: 9, Acknowledged: 7, Boots: []workload.PastBoot{{Boot: "a", First: 1}, {Boot: "b", First: 5}}}}
 	if got := FromHeartbeatReply(reply).Reply().History; !reflect.DeepEqual(got, reply.History) {
-		t.Errorf("%+v", got)
+		t.Errorf("history after a round trip = %+v, want %+v", got, reply.History)
 	}
 }

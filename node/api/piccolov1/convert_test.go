@@ -94,9 +94,7 @@ func TestConditionOfANewerNode(t *testing.T) {
 	}
 }
 
-// TestPendingIsToldNothing: a node that nobody has approved learns neither
-// the keys nor the cluster.
-func TestPendingIsToldNothing(t *testing.T) {
+func TestPendingNodeGetsNoKeysOrView(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a := admissions.Draw(t, "a")
 		a.Status, a.Keyring, a.View, a.Plan = topology.StatusPending, keyrings.Draw(t, "k"), views.Draw(t, "v"), plans.Draw(t, "p")
@@ -107,8 +105,8 @@ func TestPendingIsToldNothing(t *testing.T) {
 	})
 }
 
-// TestImpossibleValues: what no node can mean is refused, with the field.
-func TestImpossibleValues(t *testing.T) {
+// TestImpossibleValuesAreRefused checks that the error names the field.
+func TestImpossibleValuesAreRefused(t *testing.T) {
 	big := uint32(65536)
 	for field, try := range map[string]func() error{
 		"gossip_port": func() error { _, err := (&NodeRegistrationRequest{GossipPort: big}).Registration(); return err },
@@ -123,12 +121,12 @@ func TestImpossibleValues(t *testing.T) {
 		},
 	} {
 		if err := try(); !errors.Is(err, topology.ErrInvalid) || !strings.Contains(err.Error(), field) {
-			t.Errorf("%s: %v", field, err)
+			t.Errorf("%s: error = %v, want ErrInvalid that names the field", field, err)
 		}
 	}
 	for _, h := range []*Hello{{GossipPort: big}, {ApiPort: big}} {
 		if _, err := h.ToHello(); !errors.Is(err, topology.ErrInvalid) {
-			t.Errorf("%v: %v", h, err)
+			t.Errorf("ToHello(%v) = %v, want ErrInvalid", h, err)
 		}
 	}
 	if at := toTime(&timestamppb.Timestamp{Seconds: math.MaxInt64}); !at.IsZero() {
@@ -164,7 +162,7 @@ func TestNothingIsNoPanic(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
-func TestCount(t *testing.T) {
+func TestCountIsClamped(t *testing.T) {
 	for n, want := range map[int]uint32{-1: 0, 0: 0, 7: 7, math.MinInt: 0} {
 		if got := count(n); got != want {
 			t.Errorf("%d: %d, want %d", n, got, want)
@@ -172,9 +170,7 @@ func TestCount(t *testing.T) {
 	}
 }
 
-// TestBrokenInstance: a plan of which an instance cannot be read is no plan
-// without it.
-func TestBrokenInstance(t *testing.T) {
+func TestUnreadableInstanceFailsThePlan(t *testing.T) {
 	if _, err := (&Plan{Revision: 1, Instances: [][]byte{[]byte(`{"id":`)}}).ToPlan(); !errors.Is(err, topology.ErrInvalid) {
 		t.Errorf("read as %v", err)
 	}

@@ -128,7 +128,7 @@ var admissions = rapid.Custom(func(t *rapid.T) workload.Admission {
 		Certificate: blob.Draw(t, "certificate"), CA: blob.Draw(t, "ca"),
 		RetryAfter: time.Duration(rapid.Int64().Draw(t, "retry")), MasterTime: times.Draw(t, "time"),
 	}
-	if a.Status != topology.StatusPending { // a pending node is told nothing of the cluster
+	if a.Status != topology.StatusPending { // a pending node learns nothing about the cluster
 		a.Keyring, a.View, a.Plan = keyrings.Draw(t, "keyring"), views.Draw(t, "view"), plans.Draw(t, "plan")
 	}
 	return a

@@ -11,9 +11,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 )
 
-// TestBlobsForNeighbours: a sub's door gives blobs to nodes of the cluster, and
-// nothing else to nobody else.
-func TestBlobsForNeighbours(t *testing.T) {
+func TestSubServesOnlyBlobsToNodes(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	removed := false
@@ -24,22 +22,22 @@ func TestBlobsForNeighbours(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, _, _ := c.Serve(func(o *rest.Options) { o.Handler, o.Socket = h, "" })
-	node, nobody := tlsCaller(t, c, s, c.board, true), tlsCaller(t, c, s, nil, true)
+	node, anonymous := tlsCaller(t, c, s, c.board, true), tlsCaller(t, c, s, nil, true)
 	const content = "hello"
 	path := "/api/v1/blobs/" + c.putBlob(content)
 	if u := decode[api.BlobUpload](t, node.ask("GET", path+"/upload", "")); !u.Complete || u.Offset != int64(len(content)) {
-		t.Errorf("%+v", u)
+		t.Errorf("upload = %+v, want it complete at offset %d", u, len(content))
 	}
 	res := node.ask("GET", path, "", func(r *http.Request) { r.Header.Set("Range", "bytes=2-") })
 	if b, err := io.ReadAll(res.Body); err != nil || res.StatusCode != 206 || string(b) != content[2:] {
 		t.Errorf("from an offset on: %s %q %v", res.Status, b, err)
 	}
 	isProblem(t, node.ask("GET", "/api/v1/blobs/sha256:x", ""), 400, api.KindInvalid, "digest")
-	isProblem(t, nobody.ask("GET", path, ""), 401, api.KindUnauthenticated, "")
-	isProblem(t, nobody.admin().ask("GET", path, ""), 401, api.KindUnauthenticated, "")
+	isProblem(t, anonymous.ask("GET", path, ""), 401, api.KindUnauthenticated, "")
+	isProblem(t, anonymous.admin().ask("GET", path, ""), 401, api.KindUnauthenticated, "")
 	for _, other := range []string{"/api/v1/nodes", "/api/v1/status", "/metrics", "/healthz"} {
 		if res := node.ask("GET", other, ""); res.StatusCode != 404 {
-			t.Errorf("%s: %s", other, res.Status)
+			t.Errorf("GET %s = %s, want 404", other, res.Status)
 		}
 	}
 	if res := node.ask("PATCH", path+"?offset=0&size=1", "x"); res.StatusCode != 405 {

@@ -67,7 +67,7 @@ func TestSlowBodyIsCut(t *testing.T) {
 			t.Errorf("the connection was not ended by the server: %v", err)
 		}
 	})
-	t.Run("body that nobody reads", func(t *testing.T) {
+	t.Run("unread body", func(t *testing.T) {
 		conn := rawTLS(t, c, s)
 		fmt.Fprint(conn, "GET /healthz HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n{")
 		if _, err := io.ReadAll(conn); err != nil {
@@ -152,7 +152,7 @@ func TestConnectionsOfStrangers(t *testing.T) {
 	})
 }
 
-func TestRateLimit(t *testing.T) {
+func TestRateLimitSparesNodes(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	s, socket, _ := c.Serve(func(o *rest.Options) { o.Rate, o.Burst = 0.01, 3 })

@@ -11,9 +11,8 @@ import (
 	"piccolo.io/piccolo/node/api/rest"
 )
 
-// TestSilentCall: a gRPC call whose message never comes ends, and Attach,
-// which stays open, does not.
-func TestSilentCall(t *testing.T) {
+// TestSilentCallTimesOut: a gRPC call whose message never comes ends, and Attach, which stays open, does not.
+func TestSilentCallTimesOut(t *testing.T) {
 	c := start(t)
 	read := make(chan error, 2)
 	grpc := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

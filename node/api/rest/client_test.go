@@ -84,7 +84,7 @@ func (x *caller) ask(method, path, body string, change ...func(*http.Request)) *
 	x.t.Cleanup(cancel)
 	res, err := x.do(ctx, method, path, body, change...)
 	if err != nil {
-		x.t.Fatalf("%s %s: %v", method, path, err)
+		x.t.Fatalf("request %s %s failed: %v", method, path, err)
 	}
 	x.t.Cleanup(func() { _ = res.Body.Close() })
 	return res

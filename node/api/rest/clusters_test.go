@@ -23,8 +23,8 @@ func (l *leader) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(strings.NewReader("{}")), Request: r}, nil
 }
 
-// TestPassedToTheLeader: a master passes on what only the leader knows, and nobody gets more rights by that.
-func TestPassedToTheLeader(t *testing.T) {
+// TestForwardingGrantsNoRights covers requests that a master forwards because only the leader can answer them.
+func TestForwardingGrantsNoRights(t *testing.T) {
 	t.Parallel()
 	c, l := start(t, daemon.Features), &leader{}
 	const viewersKey = "key-of-anna"
@@ -103,7 +103,7 @@ func TestStreamOfAChildEndsWithTheCredential(t *testing.T) {
 	}
 	defer res.Body.Close()
 	if line, err := bufio.NewReader(res.Body).ReadString('\n'); line != "a line\n" {
-		t.Fatalf("%q, %v", line, err)
+		t.Fatalf("read %q, %v, want \"a line\"", line, err)
 	}
 	c.RevokeToken()
 	select {

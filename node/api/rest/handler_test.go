@@ -184,18 +184,18 @@ func TestTwoCredentialsAreRefused(t *testing.T) {
 	isProblem(t, res, 401, api.KindUnauthenticated, "one Authorization header, got 2")
 }
 
-func TestPanicIsAnsweredWithoutTheInside(t *testing.T) {
+func TestPanicRevealsNoDetails(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	h := c.Handler()
 	c.Service.Knowledge = panicking{c.Service.Knowledge}
 	p := isProblem(t, ask(t, c, h, "GET", "/api/v1/nodes", ""), 500, api.KindInternal, "internal server error")
 	if strings.Contains(p.Detail+p.Hint+p.Title, "secret inside") {
-		t.Errorf("the answer tells the inside: %+v", p)
+		t.Errorf("the response reveals internal details: %+v", p)
 	}
 }
 
-func TestPatchNode(t *testing.T) {
+func TestNodePatchIsAtomic(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	c.board.Run()
@@ -222,7 +222,7 @@ func TestArraysAreNeverNull(t *testing.T) {
 		for _, path := range []string{"/api/v1/status", "/api/v1/nodes", "/api/v1/nodes/main/containers", "/api/v1/containers", "/api/v1/topology", "/api/v1/alerts", "/api/v1/events"} {
 			res := ask(t, c, h, "GET", path, "")
 			if text := read(t, res); res.StatusCode != 200 || strings.Contains(text, "null") {
-				t.Errorf("%s: %s %s", path, res.Status, text)
+				t.Errorf("GET %s = %s %s, want 200 without null", path, res.Status, text)
 			}
 		}
 	}
@@ -272,21 +272,21 @@ func TestHealthAndReadiness(t *testing.T) {
 	c := start(t)
 	reasons := []string{"the store has no leader", "the agent has not started"}
 	h := c.Handler(func(o *rest.HandlerOptions) { o.Ready = func() []string { return reasons } })
-	nobody := header("Authorization", "")
-	if res := ask(t, c, h, "GET", "/healthz", "", nobody); res.StatusCode != 200 {
+	anonymous := header("Authorization", "")
+	if res := ask(t, c, h, "GET", "/healthz", "", anonymous); res.StatusCode != 200 {
 		t.Errorf("healthz: %s", res.Status)
 	}
-	p := isProblem(t, ask(t, c, h, "GET", "/readyz", "", nobody), 503, api.KindUnavailable, "no leader")
+	p := isProblem(t, ask(t, c, h, "GET", "/readyz", "", anonymous), 503, api.KindUnavailable, "no leader")
 	if len(p.Reasons) != 2 {
 		t.Errorf("reasons %v", p.Reasons)
 	}
 	reasons = nil
-	if res := ask(t, c, h, "GET", "/readyz", "", nobody); res.StatusCode != 200 {
+	if res := ask(t, c, h, "GET", "/readyz", "", anonymous); res.StatusCode != 200 {
 		t.Errorf("readyz: %s", res.Status)
 	}
 }
 
-func TestHandlerOptions(t *testing.T) {
+func TestHandlerNeedsItsOptions(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	for field, o := range map[string]rest.HandlerOptions{
@@ -313,7 +313,7 @@ func TestAccessLogHasNoSecrets(t *testing.T) {
 	ask(t, c, h, "GET", "/api/v1/nodes?token=hush", "")
 	text := log.String()
 	if strings.Contains(text, "hush") || strings.Contains(text, c.Token.Reveal()) {
-		t.Errorf("the log tells secrets: %s", text)
+		t.Errorf("the log contains secrets: %s", text)
 	}
 	for _, want := range []string{"path=/api/v1/nodes", "status=200", "by=admin\n", "status=500", "secret inside", "handler.go"} {
 		if !strings.Contains(text, want) {

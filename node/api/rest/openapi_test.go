@@ -388,7 +388,7 @@ func matches(t *testing.T, what string, content *openapi3.MediaType, media, text
 	var value any = text
 	if strings.HasSuffix(media, "json") {
 		if err := json.Unmarshal([]byte(text), &value); err != nil {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: invalid JSON: %v", what, err)
 			return
 		}
 	}

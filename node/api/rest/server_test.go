@@ -39,8 +39,8 @@ func TestWhoMayDoWhatOverTLS(t *testing.T) {
 		t.Errorf("a master reads nodes: %s", res.Status)
 	}
 	isProblem(t, master.ask("POST", "/api/v1/self/leave", ""), 403, api.KindDenied, "local socket")
-	nobody := tlsCaller(t, c, s, nil, true)
-	isProblem(t, nobody.ask("GET", "/api/v1/nodes", ""), 401, api.KindUnauthenticated, "")
+	anonymous := tlsCaller(t, c, s, nil, true)
+	isProblem(t, anonymous.ask("GET", "/api/v1/nodes", ""), 401, api.KindUnauthenticated, "")
 	// A token counts for more than the certificate of the connection.
 	if res := sub.admin().ask("GET", "/api/v1/nodes", ""); res.StatusCode != 200 {
 		t.Errorf("an administrator over a sub's connection: %s", res.Status)
@@ -144,7 +144,7 @@ func TestSocketOfAKilledDaemonIsTakenOver(t *testing.T) {
 	}
 }
 
-func TestOptions(t *testing.T) {
+func TestBadOptionsAreRefused(t *testing.T) {
 	t.Parallel()
 	h := http.NotFoundHandler()
 	for says, o := range map[string]rest.Options{
@@ -154,7 +154,7 @@ func TestOptions(t *testing.T) {
 		"Rate":             {Handler: h, Socket: "/x", Rate: -1},
 	} {
 		if _, err := rest.New(o); err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%s: %v", says, err)
+			t.Errorf("New = %v, want an error with %q", err, says)
 		}
 	}
 	c := start(t)
@@ -186,7 +186,7 @@ func TestPlainHTTPGetsAReadableAnswer(t *testing.T) {
 	res, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(r)
 	must(t, err)
 	if text := read(t, res); res.StatusCode != 400 || !strings.Contains(text, "HTTPS") {
-		t.Errorf("%s %q", res.Status, text)
+		t.Errorf("response = %s %q, want a 400 that mentions HTTPS", res.Status, text)
 	}
 }
 
@@ -247,7 +247,7 @@ func TestRequestUnderWayMayEndWhenTheServerStops(t *testing.T) {
 	<-entered
 	stopped := make(chan struct{})
 	go func() { defer close(stopped); stop() }()
-	// The stream is told that the server stops; the request is not cut.
+	// The stream is notified that the server stops; the request is not cut.
 	if m := until(t, watch, "cut"); !strings.Contains(m.change.Reason, "shutting down") {
 		t.Errorf("reason %q", m.change.Reason)
 	}

@@ -16,7 +16,7 @@ func TestTopologyKeepsUnknownSettings(t *testing.T) {
 		t.Helper()
 		body := `{"name":"home","type":"basic","config":{"heartbeat_interval":"10s","log_level":"info","approval":"token"` + settings + `}}`
 		if res := x.ask("PUT", "/api/v1/topology", body, change...); res.StatusCode != http.StatusOK {
-			t.Fatalf("%s: %s", settings, res.Status)
+			t.Fatalf("PUT with %s = %s, want 200", settings, res.Status)
 		}
 	}
 	for _, tc := range []struct {

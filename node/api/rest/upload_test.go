@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/node/api/rest"
 )
 
-// TestUploadIsBounded, whether or not it tells its length.
+// TestUploadIsBounded covers uploads with and without a declared length.
 func TestUploadIsBounded(t *testing.T) {
 	t.Parallel()
 	c := start(t)

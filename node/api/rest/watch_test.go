@@ -17,7 +17,7 @@ func forBoth(t *testing.T, f func(t *testing.T, http2 bool)) {
 	t.Run("HTTP 1.1", func(t *testing.T) { f(t, false) })
 }
 
-func TestWatch(t *testing.T) {
+func TestWatchResumesFromAnID(t *testing.T) {
 	t.Parallel()
 	forBoth(t, func(t *testing.T, http2 bool) {
 		c := startQuiet(t)
@@ -142,7 +142,7 @@ func TestSlowWatcherIsCut(t *testing.T) {
 		if res.StatusCode != 200 {
 			t.Fatal(res.Status)
 		}
-		// Nobody reads res.Body.
+		// The client never reads res.Body.
 		big := strings.Repeat("x", 256<<10)
 		n := 0
 		eventually(t, func() string {

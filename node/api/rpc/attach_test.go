@@ -10,9 +10,9 @@ import (
 	"piccolo.io/piccolo/node/api/piccolov1"
 )
 
-// TestSilentStreams do not stay: a stranger's is refused before it has said a
-// word, a node's when it says none.
-func TestSilentStreams(t *testing.T) {
+// TestSilentStreamsAreClosed checks that an unauthenticated stream is refused at once, and a node's if it sends
+// nothing.
+func TestSilentStreamsAreClosed(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	stranger, err := dial(t, m, nil).Attach(bounded(t))
@@ -32,8 +32,8 @@ func TestSilentStreams(t *testing.T) {
 	}
 }
 
-// TestConnection checks that a node's calls are accepted only on the connection of its session.
-func TestConnection(t *testing.T) {
+// TestCallsNeedTheirSession checks that a node's calls are accepted only on the connection of its session.
+func TestCallsNeedTheirSession(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	beat := &piccolov1.HeartbeatRequest{NodeId: m.board.ID}

@@ -116,7 +116,7 @@ func TestErrorsHaveTheCodesOfTheTable(t *testing.T) {
 		_, err := c.Heartbeat(bounded(t), &piccolov1.HeartbeatRequest{NodeId: self})
 		what, hint := reason(err)
 		if status.Code(err) != codes.Code(k.GRPC) || what != string(k.Kind) || hint != "wait" || status.Convert(err).Message() != "change node: no" {
-			t.Errorf("%s: %v, %q, %q", k.Kind, err, what, hint)
+			t.Errorf("%s: error %v, reason %q, hint %q; want the kind's code and name, and the original message and hint", k.Kind, err, what, hint)
 		}
 	}
 	errs <- fmt.Errorf("%w: kitchen was removed", topology.ErrRemoved)
@@ -131,9 +131,8 @@ func TestErrorsHaveTheCodesOfTheTable(t *testing.T) {
 	}
 }
 
-// TestWhoMay: the key of the TLS connection says who calls, whatever the
-// message says.
-func TestWhoMay(t *testing.T) {
+// TestTLSKeyIdentifiesCaller: the key of the TLS connection says who calls, whatever the message says.
+func TestTLSKeyIdentifiesCaller(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	sub, stranger, master := dial(t, m, m.board), dial(t, m, nil), dial(t, m, m.Main)
@@ -144,7 +143,7 @@ func TestWhoMay(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if err := s.Send(&piccolov1.AgentMessage{Message: &piccolov1.AgentMessage_Hello{Hello: &piccolov1.Hello{NodeId: node}}}); err != nil && !errors.Is(err, io.EOF) { // Recv tells why it has ended
+			if err := s.Send(&piccolov1.AgentMessage{Message: &piccolov1.AgentMessage_Hello{Hello: &piccolov1.Hello{NodeId: node}}}); err != nil && !errors.Is(err, io.EOF) { // Recv returns why it has ended
 				return err
 			}
 			_, err = s.Recv()
@@ -165,7 +164,7 @@ func TestWhoMay(t *testing.T) {
 	}{
 		"a stranger":             {stranger, self, codes.Unauthenticated},
 		"a sub as another":       {sub, "n-000000000000", codes.PermissionDenied},
-		"a sub as nobody":        {sub, "", codes.PermissionDenied},
+		"a sub with no ID":       {sub, "", codes.PermissionDenied},
 		"a master as one of its": {master, self, codes.PermissionDenied},
 	} {
 		for call, err := range calls(try.client, try.node) {
@@ -186,7 +185,7 @@ func TestWhoMay(t *testing.T) {
 	if _, err := stranger.RegisterNode(bounded(t), forged); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("register with a forged proof: %v", err)
 	}
-	// A certificate is renewed for the one who asks, nobody else.
+	// A certificate is renewed only for the caller.
 	sub = attach(t, m)
 	for key, want := range map[*featuretest.Node]codes.Code{m.board: codes.OK, joining: codes.InvalidArgument} {
 		r, err := sub.RenewCertificate(bounded(t), &piccolov1.RenewRequest{Csr: key.Registration().CSR})
@@ -196,8 +195,8 @@ func TestWhoMay(t *testing.T) {
 	}
 }
 
-// TestStrangersAreNotRead: what somebody without a certificate sends is not kept in
-// memory, but for a registration of a bounded size.
+// TestStrangersAreNotRead checks that messages from a client without a certificate are not buffered, except for a
+// registration of bounded size.
 func TestStrangersAreNotRead(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
@@ -240,7 +239,7 @@ func TestImpossibleMessages(t *testing.T) {
 		"hello's port": open(&piccolov1.AgentMessage{Message: &piccolov1.AgentMessage_Hello{Hello: hello}}),
 	} {
 		if status.Code(err) != codes.InvalidArgument {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: error = %v, want InvalidArgument", name, err)
 		}
 	}
 	huge := &piccolov1.StatusReport{NodeId: self, Version: strings.Repeat("x", rpc.MaxMessage)}
@@ -252,7 +251,7 @@ func TestImpossibleMessages(t *testing.T) {
 	}
 }
 
-// TestPanicEndsOneCall and tells nothing of the inside.
+// TestPanicEndsOneCall also checks that the error reveals no internal details.
 func TestPanicEndsOneCall(t *testing.T) {
 	t.Parallel()
 	m := serve(t, func(o *api.Options) { o.Sessions = failing{o.Sessions, func() error { panic("secret inside") }} })
@@ -292,8 +291,7 @@ func TestPlanAndAck(t *testing.T) {
 	}
 }
 
-// TestGarbage over HTTP/2, as a stranger may send it.
-func TestGarbage(t *testing.T) {
+func TestGarbageIsRefused(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	config := m.ClientTLS(m.board)
@@ -330,7 +328,7 @@ func TestGarbage(t *testing.T) {
 		"no path":           post("/", "application/grpc", nil),
 	} {
 		if strings.HasPrefix(answer, "0 ") || strings.HasPrefix(answer, " 200") {
-			t.Errorf("%s: %s", name, answer)
+			t.Errorf("%s: response = %s, want a failure", name, answer)
 		}
 	}
 	if _, err := attach(t, m).Heartbeat(bounded(t), &piccolov1.HeartbeatRequest{NodeId: m.board.ID}); err != nil {
@@ -338,8 +336,8 @@ func TestGarbage(t *testing.T) {
 	}
 }
 
-// TestOldTLS: nothing below 1.3 is spoken.
-func TestOldTLS(t *testing.T) {
+// TestOldTLSIsRefused covers versions below 1.3.
+func TestOldTLSIsRefused(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	config := m.ClientTLS(m.board)

@@ -30,7 +30,7 @@ func TestTopologyTakesEveryType(t *testing.T) {
 	}
 	for _, kind := range topology.ClusterTypes() {
 		if _, err := c.UpdateTopology(admin, &piccolov1.UpdateTopologyRequest{Topology: &piccolov1.ClusterTopology{Name: "farm", Type: string(kind), Config: config}}); err != nil {
-			t.Fatalf("%s: %v", kind, err)
+			t.Fatalf("change the type to %s: %v", kind, err)
 		}
 		got, err := c.GetTopology(admin, &piccolov1.GetTopologyRequest{})
 		if err != nil || got.GetName() != "farm" || got.GetType() != string(kind) || !proto.Equal(got.GetConfig(), config) {
