@@ -67,7 +67,7 @@ func prepare(t *testing.T, dir string, set *release.Set, j Join) *Card {
 	return c
 }
 
-func TestKinds(t *testing.T) {
+func TestEachSystemIsDetectedAndPrepared(t *testing.T) {
 	t.Parallel()
 	set := releasetest.Write(t, t.TempDir(), releasetest.Options{Arches: []string{"arm64", "armv7", "armv6"}})
 	const fresh = "root=/dev/mmcblk0p2 init=/usr/lib/raspberrypi-sys-mods/firstboot\r\n"
@@ -117,7 +117,7 @@ func TestKinds(t *testing.T) {
 	}
 }
 
-func TestUserData(t *testing.T) {
+func TestBootCommandIsInsertedFirst(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		text     string
@@ -138,7 +138,7 @@ func TestUserData(t *testing.T) {
 	} {
 		text, ok, err := hookUserData(c.text)
 		if err != nil || ok != (c.commands > 0) {
-			t.Errorf("%s: %v, %v:\n%s", name, ok, err, text)
+			t.Errorf("%s: ok = %v, error = %v, want ok = %t:\n%s", name, ok, err, c.commands > 0, text)
 		}
 		if !ok {
 			continue
@@ -148,12 +148,12 @@ func TestUserData(t *testing.T) {
 		var first []string
 		check(t, list.Content[0].Decode(&first))
 		if !strings.HasPrefix(text, "#cloud-config") || list.Kind != yaml.SequenceNode || len(list.Content) != c.commands || !strings.HasSuffix(first[2], boardScript) {
-			t.Errorf("%s:\n%s", name, text)
+			t.Errorf("%s: user-data:\n%s\nwant a cloud-config with %d commands, starting with the board's script", name, text, c.commands)
 		}
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestRefusedCardIsUnchanged(t *testing.T) {
 	t.Parallel()
 	good := releasetest.Write(t, t.TempDir(), releasetest.Options{Arches: []string{"arm64"}})
 	cut := releasetest.Write(t, t.TempDir(), releasetest.Options{Arches: []string{"arm64"}})
@@ -184,7 +184,7 @@ func TestRefused(t *testing.T) {
 			_, err = found.Plan(c.set)
 		}
 		if !errors.Is(err, topology.ErrInvalid) || !strings.Contains(err.Error(), want) || !maps.Equal(before, contents(t, dir)) {
-			t.Errorf("%s: %v", want, err)
+			t.Errorf("error = %v, want ErrInvalid with %q and an unchanged card", err, want)
 		}
 	}
 }

@@ -21,7 +21,7 @@ func wantError(t *testing.T, what string, err error, part string) {
 	}
 }
 
-func TestSSHTarget(t *testing.T) {
+func TestAddressBecomesSSHArguments(t *testing.T) {
 	for address, want := range map[string]string{
 		"pi@10.0.0.11": "-l pi -- 10.0.0.11", "kitchen": "-- kitchen", "pi@kitchen.local:2222": "-l pi -p 2222 -- kitchen.local",
 		"ssh://pi@a:22": "-l pi -p 22 -- a", "pi@fd00::1": "-l pi -- fd00::1", "[fe80::1%eth0]:22": "-p 22 -- fe80::1%eth0", "anna@corp.example@a": "-l anna@corp.example -- a",
@@ -50,7 +50,7 @@ func TestParseFile(t *testing.T) {
 	} {
 		got, err := ParseFile("boards.yaml", []byte(text))
 		if diff := cmp.Diff(want, got); err != nil || diff != "" {
-			t.Errorf("%s: %v\n%s", name, err, diff)
+			t.Errorf("%s: error %v, boards (-want +got):\n%s", name, err, diff)
 		}
 	}
 	for text, want := range map[string]string{

@@ -24,7 +24,7 @@ func raspberry(hostname string) *facts {
 		systemd: true, apt: true, memory: 416 << 20, podman: 4, systemDisk: card, dataDisk: card, podmanDisk: card, dataDir: "/var/lib/piccolo"}
 }
 
-func TestAssess(t *testing.T) {
+func TestAssessPlansWorkOrRefusesTheBoard(t *testing.T) {
 	v1, v2, v3 := program{"v1", "2026-01-01T00:00:00Z"}, program{"v2", "2026-02-01T00:00:00Z"}, program{"v3", "2026-03-01T00:00:00Z"}
 	free := func(f *facts, mib int64) {
 		f.systemDisk.free, f.dataDisk.free, f.podmanDisk.free = mib<<20, mib<<20, mib<<20
@@ -121,7 +121,7 @@ func TestExistingCluster(t *testing.T) {
 	}
 }
 
-func TestCopiedCard(t *testing.T) {
+func TestCopiedCardIsRefused(t *testing.T) {
 	list := listOf("x/master x/master")
 	list[1].facts.member.ID = "a"
 	refuseStrangers(list, "x")
@@ -129,7 +129,7 @@ func TestCopiedCard(t *testing.T) {
 	wantError(t, "copy", list[1].err, "copy of the one in a")
 }
 
-func TestAssignNames(t *testing.T) {
+func TestAssignedNamesAreValidAndUnique(t *testing.T) {
 	list := listOf("new new new new new new new new")
 	for i, hostname := range []string{"raspberrypi", "RaspberryPi.lan", "raspberrypi", "localhost", "my_pi", "hall", "attic", "Cellar"} {
 		list[i].facts.hostname = hostname
@@ -184,7 +184,7 @@ func TestWhoMakesTheCluster(t *testing.T) {
 			}
 		}
 		if strings.Join(got, " ") != c.want {
-			t.Errorf("%+v: %v", c, got)
+			t.Errorf("%+v: got %v, want %s", c, got, c.want)
 		}
 	}
 }
@@ -211,7 +211,7 @@ func TestJudgeCheck(t *testing.T) {
 	}
 }
 
-func TestDifferences(t *testing.T) {
+func TestDifferencesSuggestACommand(t *testing.T) {
 	n := topology.Node{Name: "a", Role: topology.RoleSub, Labels: map[string]string{"x": "1", "y": "2"}}
 	got := differences(Board{Name: "b", Role: topology.RoleMaster, Labels: map[string]string{"x": "1", "z": ""}}, n)
 	for _, want := range []string{"node rename a b`", "node promote a`", "node label a z=`"} {

@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// TestInterpreter: arguments stay text, the input arrives whole, and a password that sudo did not ask for goes nowhere.
-func TestInterpreter(t *testing.T) {
+// TestInterpreterPreservesArgumentsAndInput: arguments stay text, the input arrives whole, and a password that sudo did
+// not ask for goes nowhere.
+func TestInterpreterPreservesArgumentsAndInput(t *testing.T) {
 	args := []string{"it's", "$(echo no) `echo no`", `\n \\ \0101 \c`, "two\nlines", "", " ü %s "}
 	s := script{text: "printf '<%s>\\n' \"$@\"\ncat", args: args}
 	const input = "\x00\xff binary\n" + marker + "\n"
@@ -26,20 +27,20 @@ func TestParseFacts(t *testing.T) {
 	now := time.Unix(1000, 0)
 	f, err := parseFacts("time=1030\npodman=podman version 5.4.2\ndisk_data=yes 2 /dev/sda1\nprogram=Segmentation fault\nnode={\"id\": \nend=yes\n", now, now.Add(time.Minute))
 	if err != nil || f.skew != 0 || f.podman != 5 || f.dataDisk != (volume{"/dev/sda1", 2048, true}) || f.program.Version != "" || f.member != nil || f.leftover != "node.json" {
-		t.Errorf("%+v, %v", f, err)
+		t.Errorf("facts = %+v, %v, want no skew, Podman 5, /dev/sda1, and only a leftover node.json", f, err)
 	}
 	_, err = parseFacts("time=1030\n", now, now)
 	wantError(t, "truncated", err, "truncated")
 }
 
-func TestFailure(t *testing.T) {
+func TestFailureSummarizesStderr(t *testing.T) {
 	for stderr, want := range map[string]string{
 		"Warning: slow\n{\n \"kind\": \"conflict\", \"detail\": \"taken\", \"hint\": \"rename\"\n}\n": "taken (rename)",
 		"1\n2\n\n3\n4\n": "2; 3; 4",
 		"":               "exit code 7",
 	} {
 		if got := (result{code: 7, stderr: stderr}).failure().Error(); got != want {
-			t.Errorf("%q: %q", stderr, got)
+			t.Errorf("failure for stderr %q = %q, want %q", stderr, got, want)
 		}
 	}
 }

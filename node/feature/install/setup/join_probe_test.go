@@ -31,7 +31,7 @@ func TestJoinProbesAMasterThatLives(t *testing.T) {
 		node(e.m.ID, e.m.Address, topology.RoleMaster),
 	}
 	if err := e.probeGossip(t.Context(), a); err != nil {
-		t.Errorf("nobody here could answer: %v", err)
+		t.Errorf("no node here could answer: %v", err)
 	}
 	a.View.Nodes = append(a.View.Nodes, node("blocked", "10.0.0.3", topology.RoleMaster))
 	if err := e.probeGossip(t.Context(), a); err == nil || !strings.Contains(err.Error(), "blocked") {
@@ -39,9 +39,9 @@ func TestJoinProbesAMasterThatLives(t *testing.T) {
 	}
 }
 
-// TestMasterBehindARouter: one that the master sees at an address that is not its own is
-// refused, unless somebody has said where it is reached.
-func TestMasterBehindARouter(t *testing.T) {
+// TestMasterBehindARouterMustAdvertise checks that a joining master is refused if its address is translated, unless the
+// user specifies where it is reachable.
+func TestMasterBehindARouterMustAdvertise(t *testing.T) {
 	t.Parallel()
 	outside, own := netip.MustParseAddrPort("192.0.2.7:40000"), netip.MustParseAddrPort("127.0.0.1:40000")
 	for name, x := range map[string]struct {
@@ -57,7 +57,7 @@ func TestMasterBehindARouter(t *testing.T) {
 	} {
 		err := (&enrolment{m: x.m, seen: x.seen}).reachable()
 		if refused := errors.Is(err, topology.ErrInvalid); refused != x.refused || !refused && err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: error = %v, want refused = %t", name, err, x.refused)
 		}
 	}
 }

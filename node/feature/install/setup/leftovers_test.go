@@ -10,8 +10,8 @@ import (
 	"piccolo.io/piccolo/podman/podmantest"
 )
 
-// TestRemoveForeign: a former cluster's containers and networks go; this cluster's and the user's own stay.
-func TestRemoveForeign(t *testing.T) {
+// TestOnlyLeftoversAreRemoved: a former cluster's containers and networks go; this cluster's and the user's own stay.
+func TestOnlyLeftoversAreRemoved(t *testing.T) {
 	t.Parallel()
 	fake := podmantest.NewFake(t, "")
 	engine, err := podman.New(podman.Options{Socket: fake.Socket()})

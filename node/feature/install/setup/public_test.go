@@ -18,7 +18,7 @@ func TestPublicAddress(t *testing.T) {
 		{"", "2001:db8::7", ""},
 	} {
 		if got := publicAddress(parse(c.advertised), []netmon.Place{{Addr: parse(c.own)}}); got != parse(c.want) {
-			t.Errorf("%+v: %s", c, got)
+			t.Errorf("%+v: public address = %s, want %q", c, got, c.want)
 		}
 	}
 }
