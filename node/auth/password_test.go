@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestPassword(t *testing.T) {
+func TestOnlyTheRightPasswordMatches(t *testing.T) {
 	u := UserRecord{Name: "anna", Password: HashPassword("correct horse")}
 	if !u.HasPassword("correct horse") || u.HasPassword("correct horsE") || (UserRecord{}).HasPassword("") {
 		t.Error("only her own password is right")
@@ -17,7 +17,7 @@ func TestPassword(t *testing.T) {
 	}
 }
 
-func TestSession(t *testing.T) {
+func TestExpiredOrAlteredSessionIsRefused(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	anna := UserRecord{Name: "anna", Rights: Rights{Role: RoleViewer}, Password: "hash 1"}
 	session := anna.Session(now.Add(time.Hour)).Reveal()

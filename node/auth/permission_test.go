@@ -39,7 +39,7 @@ var law = []struct {
 	{Node("", topology.RoleSub), "a a o- oo- --- --- -- - - - -- -- -- aa-- -- --- - oo"},
 }
 
-func TestAuthorizeIsTheLaw(t *testing.T) {
+func TestAuthorizeMatchesTheSpecification(t *testing.T) {
 	for _, row := range law {
 		cells := strings.ReplaceAll(row.line, " ", "")
 		if len(cells) != len(Actions()) {

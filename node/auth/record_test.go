@@ -101,7 +101,7 @@ func TestOptionsAreChecked(t *testing.T) {
 	}
 }
 
-func TestRecordsInJSON(t *testing.T) {
+func TestStoredRecordsHoldNoSecret(t *testing.T) {
 	tok, rec := joinToken(t)
 	b, err := json.Marshal(rec)
 	if err != nil {

@@ -37,7 +37,7 @@ func TestSecretNeverShows(t *testing.T) {
 	}
 }
 
-func TestVerify(t *testing.T) {
+func TestVerifyAcceptsOnlyTheMatchingSecret(t *testing.T) {
 	hash := HashSecret("a")
 	for _, c := range []struct {
 		hash   string

@@ -181,7 +181,7 @@ func FuzzParseToken(f *testing.F) {
 	})
 }
 
-func TestRolesOfTopology(t *testing.T) {
+func TestStoredRoleNamesDoNotChange(t *testing.T) {
 	if topology.RoleMaster != "master" || topology.RoleSub != "sub" {
 		t.Fatal("the roles have other names: records that are stored would not be understood")
 	}
