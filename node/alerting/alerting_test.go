@@ -21,7 +21,7 @@ func parse(t *testing.T, text string) (c Config) {
 	return c
 }
 
-func TestValidate(t *testing.T) {
+func TestValidateLocatesMistakes(t *testing.T) {
 	secrets := func(name string) (string, bool) {
 		content, ok := map[string]string{"token": "hunter2", "hook": "https://chat.example/hunter2"}[name]
 		return content, ok
@@ -63,8 +63,8 @@ func TestValidate(t *testing.T) {
 
 func at(minute float64) time.Time { return time.Unix(1_800_000_000+int64(minute*60), 0).UTC() }
 
-// TestRule follows one board through a hot day, beside a cool one.
-func TestRule(t *testing.T) {
+// TestRuleFollowsEachBoardSeparately follows one board through a hot day, beside a cool one.
+func TestRuleFollowsEachBoardSeparately(t *testing.T) {
 	rules := parse(t, `{'rules':[{'name':'hot','when':'any(nodes, .temperature > 75)','clear':'all(nodes, .temperature < 70)','for':'5m'}]}`).Rules
 	e, err := NewEvaluator(rules)
 	if err != nil {
@@ -100,7 +100,7 @@ func messages(alerts []workload.Alert) string {
 	return strings.Join(out, "; ")
 }
 
-func TestSubjectsOfRules(t *testing.T) {
+func TestRuleAlertsNameTheirSubject(t *testing.T) {
 	facts := FactsOf([]topology.Node{{ID: "n-1", Name: "roof", Usage: &topology.Usage{}}},
 		[]workload.AppStatus{{Name: "shop", Services: []workload.ServiceStatus{{Wanted: 2, Good: 1}}}},
 		[]workload.InstanceStatus{{App: "shop", Service: "web", Slot: "1", Node: "n-1", Container: "c", Restarts: 4}},
@@ -183,7 +183,7 @@ func (s *story) expect(t *testing.T, want ...string) {
 	}
 }
 
-func TestGatherRepeatResolve(t *testing.T) {
+func TestAlertsAreGroupedRepeatedAndResolved(t *testing.T) {
 	s := newStory(t, "{}", "phone")
 	s.raise("a", "")
 	s.raise("blip", "")
@@ -269,7 +269,7 @@ func TestOutageEndsWithOneLateMessage(t *testing.T) {
 	s.expect(t, "10s error: back", "1h1m0s error: stands (60m late) + resolved after 30m: came and went (60m late)")
 }
 
-func TestRoutes(t *testing.T) {
+func TestRoutesSelectAndEscalateAlerts(t *testing.T) {
 	const config = `{'routes':[
 		{'channels':['phone'],'labels':{'site':'farm'},'repeat':'0s','escalate':{'after':'30m','channels':['boss']}},
 		{'channels':['shop'],'apps':['shop']},{'channels':['city'],'labels':{'site':'city'}},{'channels':['all'],'severity':'info','repeat':'0s'}]}`
@@ -288,7 +288,7 @@ func TestRoutes(t *testing.T) {
 	}
 }
 
-func TestSilences(t *testing.T) {
+func TestSilencesDelayOnlyMatchingAlerts(t *testing.T) {
 	for name, x := range map[string]struct {
 		set  func(*story)
 		want []string

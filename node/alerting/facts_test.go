@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestSecretsAndRoom(t *testing.T) {
+func TestRulesSeeSecretAgeAndLackOfCapacity(t *testing.T) {
 	now := time.Now()
 	old := now.Add(-400 * 24 * time.Hour)
 	f := FactsOf(nil, nil, []workload.InstanceStatus{

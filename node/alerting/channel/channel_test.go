@@ -50,7 +50,7 @@ func send(t *testing.T, c alerting.Channel, secret, ca string) (string, error) {
 	return s.Send(t.Context(), hostile())
 }
 
-func TestServices(t *testing.T) {
+func TestEachServiceGetsItsRequestFormat(t *testing.T) {
 	l := listen(t)
 	in, url := channeltest.HTTP(t, l), "http://"+l.Addr().String()
 	for i, x := range []struct {
@@ -68,7 +68,7 @@ func TestServices(t *testing.T) {
 		{alerting.Channel{Type: "gotify", URL: url}, "app", []string{"POST /message app {", `"priority":8`}},
 	} {
 		if answer, err := send(t, x.c, x.secret, ""); err != nil || answer != "200 OK: thanks" {
-			t.Fatalf("%s: %q, %v", x.c.Type, answer, err)
+			t.Fatalf("%s: send = %q, %v, want 200 OK: thanks", x.c.Type, answer, err)
 		}
 		for _, want := range x.want {
 			if got := in.All()[i]; !strings.Contains(got, want) {
@@ -99,7 +99,7 @@ func TestCredentialsStaySecret(t *testing.T) {
 	}
 }
 
-func TestMail(t *testing.T) {
+func TestMailIsSentWithoutExposingThePassword(t *testing.T) {
 	https := httptest.NewTLSServer(nil) // for its certificate
 	https.Close()
 	config, ca := &tls.Config{Certificates: https.TLS.Certificates}, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: https.Certificate().Raw}))
@@ -115,7 +115,7 @@ func TestMail(t *testing.T) {
 			t.Errorf("%s with a wrong password: %v", url, err)
 		}
 		if answer, err := send(t, c, "hunter2", ca); err != nil || !strings.Contains(answer, "OK") {
-			t.Fatalf("%s: %q, %v", url, answer, err)
+			t.Fatalf("%s: send = %q, %v, want OK", url, answer, err)
 		}
 		m, err := mail.ReadMessage(strings.NewReader(in.All()[0]))
 		if err != nil {
