@@ -25,7 +25,7 @@ func masterClock(t testing.TB, wall *time.Time) (c *Clock, path string) {
 	return c, path
 }
 
-func TestMastersConfer(t *testing.T) {
+func TestMastersDetectAWrongClock(t *testing.T) {
 	right, ahead, bit := built.AddDate(0, 0, 20), built.AddDate(10, 0, 0), built.AddDate(0, 0, 90)
 	says := func(t time.Time) Word { return Word{Wall: t, Sound: true} }
 	for name, c := range map[string]struct {

@@ -271,7 +271,7 @@ func TestClockIgnoresDamagedFile(t *testing.T) {
 	}
 }
 
-func TestClockProperty(t *testing.T) {
+func TestNowIsNeverBeforeFloorOrWallClock(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		wall := built
 		c, err := NewClock(ClockOptions{Build: built, Wall: func() time.Time { return wall }})

@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 )
 
-func TestIdentityLives(t *testing.T) {
+func TestIdentityIsCreatedOnceAndKeptPrivate(t *testing.T) {
 	clock := newClock(t, nil)
 	ca := newCA(t, "home", clock)
 	dir := t.TempDir()
@@ -78,7 +78,7 @@ func TestFilesServeAsTheyAre(t *testing.T) {
 	}
 }
 
-func TestLoadRefuses(t *testing.T) {
+func TestLoadRefusesDamagedOrExposedFiles(t *testing.T) {
 	clock := newClock(t, nil)
 	ca, other := newCA(t, "home", clock), newCA(t, "home", clock)
 	stranger := newNode(t, ca, subProfile)
@@ -166,7 +166,7 @@ func TestSaveCertificateRefuses(t *testing.T) {
 	}
 }
 
-func TestCAFiles(t *testing.T) {
+func TestCAFilesAreCheckedAndNotOverwritten(t *testing.T) {
 	clock := newClock(t, nil)
 	ca, other := newCA(t, "home", clock), newCA(t, "home", clock)
 	dir := t.TempDir()

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// TestLostCertificate: if the key and CA are valid, the identity loads and the loss is reported.
-// The damaged certificate is never presented, and a new one replaces it.
-func TestLostCertificate(t *testing.T) {
+// TestIdentityLoadsWithoutItsCertificate: if the key and CA are valid, the identity loads and the loss is reported. The
+// damaged certificate is never presented, and a new one replaces it.
+func TestIdentityLoadsWithoutItsCertificate(t *testing.T) {
 	clock := newClock(t, nil)
 	ca := newCA(t, "home", clock)
 	for name, lose := range map[string]func(path string) error{

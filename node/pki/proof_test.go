@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestProof(t *testing.T) {
+func TestProofIsBoundToKeyAndConnection(t *testing.T) {
 	clock := newClock(t, nil)
 	ca := newCA(t, "home", clock)
 	config := ServerTLS(newSource(t, newNode(t, ca, masterProfile), clock), clock)

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// TestSignHost: a host's certificate serves browsers that trust the cluster's authority, and no
+// TestHostCertificateIsNoNodeIdentity: a host's certificate serves browsers that trust the cluster's authority, and no
 // node takes its holder for another one.
-func TestSignHost(t *testing.T) {
+func TestHostCertificateIsNoNodeIdentity(t *testing.T) {
 	ca := newCA(t, "home", newClock(t, time.Now))
 	text, err := ca.SignHost("shop.example.org")
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestSignNode(t *testing.T) {
+func TestNodeCertificateMatchesItsProfile(t *testing.T) {
 	now := built.AddDate(0, 0, 3)
 	ca := newCA(t, "home", syncedClock(t, now))
 	id := newNode(t, ca, masterProfile)
@@ -85,7 +85,7 @@ func TestRequestDecidesNothing(t *testing.T) {
 	}
 }
 
-func TestBadRequests(t *testing.T) {
+func TestBadRequestsAreNotSigned(t *testing.T) {
 	ca := newCA(t, "home", newClock(t, nil))
 	p384, _ := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	rsaKey, _ := rsa.GenerateKey(rand.Reader, 2048)

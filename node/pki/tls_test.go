@@ -84,7 +84,7 @@ func clientTLS(t testing.TB, o ClientOptions) *tls.Config {
 	return c
 }
 
-func TestMemberToMaster(t *testing.T) {
+func TestMemberAndMasterIdentifyEachOther(t *testing.T) {
 	clock := newClock(t, nil)
 	ca := newCA(t, "home", clock)
 	master := newSource(t, newNode(t, ca, masterProfile), clock)
@@ -110,7 +110,7 @@ func TestMemberToMaster(t *testing.T) {
 	}
 }
 
-func TestWithoutCertificate(t *testing.T) {
+func TestClientMayConnectWithoutCertificate(t *testing.T) {
 	clock := newClock(t, nil)
 	ca := newCA(t, "home", clock)
 	master := newSource(t, newNode(t, ca, masterProfile), clock)
@@ -292,9 +292,9 @@ func TestServerRefusesClients(t *testing.T) {
 	}
 }
 
-// TestNeighbour: a sub serves its neighbours, and only the node that was named is
-// taken for it; for a master it is never taken.
-func TestNeighbour(t *testing.T) {
+// TestSubIsAcceptedOnlyAsTheNamedNeighbour: a sub serves its neighbours, and only the node that was named is taken for
+// it; for a master it is never taken.
+func TestSubIsAcceptedOnlyAsTheNamedNeighbour(t *testing.T) {
 	clock := newClock(t, nil)
 	ca, other := newCA(t, "home", clock), newCA(t, "home", clock)
 	client := newSource(t, newNode(t, ca, subProfile), clock)
