@@ -32,8 +32,8 @@ type App struct {
 	// StaysLocal keeps an app whose networks are limited to one node, as in the first release, from joining the cluster
 	// network. It is part of a deploy request only, and is never stored.
 	StaysLocal bool `json:"stays_local,omitempty"`
-	// Original is the text of the user's Compose file, for the console's editor. It is part of a deploy request only. The
-	// masters keep the latest one apart from the revisions.
+	// Original is the text of the user's Compose file, for the console's editor. It is part of a deploy request only.
+	// The masters keep the latest one apart from the revisions.
 	Original string `json:"original,omitempty"`
 	// Project has the files that the app was read from. It is part of a deploy request only. The masters keep it apart
 	// from the revision, and set ProjectID to refer to it.
@@ -51,8 +51,8 @@ type App struct {
 	Failed bool `json:"failed,omitempty"`
 	// Parent is the ID of the parent cluster that deployed the app, or empty for a local app. The masters set it.
 	Parent string `json:"parent,omitempty"`
-	// FileVersions holds, by FileRef, the versions of the secrets and configs that were replaced after this revision used
-	// them. The masters set it.
+	// FileVersions holds, by FileRef, the versions of the secrets and configs that were replaced after this revision
+	// used them. The masters set it.
 	FileVersions map[string]string `json:"file_versions,omitempty"`
 }
 
@@ -349,7 +349,8 @@ func (r AppRecord) Expect(revision int) error {
 	if revision == 0 || revision == r.Revision {
 		return nil
 	}
-	return fmt.Errorf("%w: revision %d is no longer current: load the app's file again and repeat the edit", topology.ErrTransition, revision)
+	return fmt.Errorf("%w: revision %d is no longer current: load the app's file again and repeat the edit",
+		topology.ErrTransition, revision)
 }
 
 // TakeBack resets the record to the running revision after an automatic rollback, so that starting or restarting the
@@ -358,7 +359,8 @@ func (r *AppRecord) TakeBack(rollout Rollout) bool {
 	if !rollout.WentBack(*r) {
 		return false
 	}
-	r.Revision, r.Turns = rollout.Good, maps.Clone(rollout.GoodTurns)
+	r.Revision = rollout.Good
+	r.Turns = maps.Clone(rollout.GoodTurns)
 	return true
 }
 

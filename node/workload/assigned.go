@@ -6,11 +6,20 @@ import "time"
 // network's number, for example, determines which services a container can reach.
 func (a App) WithoutAssigned() App {
 	a = a.Clone()
-	a.Revision, a.CreatedAt, a.By, a.Reason, a.ReasonCode, a.Parent = 0, time.Time{}, "", "", "", ""
-	a.FileVersions, a.Original, a.Failed = nil, "", false
-	a.Project, a.ProjectID = nil, ""
+	a.Revision = 0
+	a.CreatedAt = time.Time{}
+	a.By = ""
+	a.Reason = ""
+	a.ReasonCode = ""
+	a.Parent = ""
+	a.FileVersions = nil
+	a.Original = ""
+	a.Failed = false
+	a.Project = nil
+	a.ProjectID = ""
 	for name, n := range a.Networks {
-		n.Number, n.OfApp = 0, false
+		n.Number = 0
+		n.OfApp = false
 		a.Networks[name] = n
 	}
 	for i := range a.Services {
@@ -25,7 +34,10 @@ func (a App) WithoutAssigned() App {
 			}
 		}
 		if w := s.Web; w != nil {
-			w.Certificate, w.Trusted, w.Challenge, w.Access.Version = "", false, nil, ""
+			w.Certificate = ""
+			w.Trusted = false
+			w.Challenge = nil
+			w.Access.Version = ""
 		}
 	}
 	return a

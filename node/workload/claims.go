@@ -24,7 +24,9 @@ func (a App) NameClaims() (out []NameClaim) {
 func (a App) Claims(c NameClaim) bool {
 	key := a.NetworkNamed(c.Network)
 	return slices.ContainsFunc(a.Services, func(s Service) bool {
-		return slices.ContainsFunc(s.Spec.Networks, func(use NetworkUse) bool { return use.Name == key && slices.Contains(namesOf(s, use), c.Name) })
+		return slices.ContainsFunc(s.Spec.Networks, func(use NetworkUse) bool {
+			return use.Name == key && slices.Contains(namesOf(s, use), c.Name)
+		})
 	})
 }
 

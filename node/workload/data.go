@@ -307,17 +307,21 @@ func (d Data) conflict(a App, all []Data) string {
 	for _, s := range a.Services {
 		for _, m := range s.Spec.Mounts {
 			if d.Path != "" && m.Type == MountBind && strings.HasPrefix(m.Source, d.Path+"/") {
-				return fmt.Sprintf("service %s mounts %s, which is inside %s: mount only one of them", s.Name, m.Source, d.Path)
+				return fmt.Sprintf("service %s mounts %s, which is inside %s: mount only one of them",
+					s.Name, m.Source, d.Path)
 			}
 		}
 	}
 	for _, o := range all {
 		shared := slices.ContainsFunc(o.Services, func(name string) bool { return slices.Contains(d.Services, name) })
-		switch p, q := d.Protection, o.Protection; {
+		ours := d.Protection
+		theirs := o.Protection
+		switch {
 		case o.Name != d.Name && o.Key == d.Key:
 			return fmt.Sprintf("volumes %s and %s have the same name on the nodes", d.Name, o.Name)
-		case shared && q.Copies != nil && (*p.Copies != *q.Copies || p.MaxLoss != q.MaxLoss):
-			return fmt.Sprintf("%s and %s belong to one service, so they need the same copies and max_loss", d.Name, o.Name)
+		case shared && theirs.Copies != nil && (*ours.Copies != *theirs.Copies || ours.MaxLoss != theirs.MaxLoss):
+			return fmt.Sprintf("%s and %s belong to one service, so they need the same copies and max_loss",
+				d.Name, o.Name)
 		}
 	}
 	return ""

@@ -32,7 +32,8 @@ func ParseEgress(entry string) (Destination, error) {
 		}
 		to, err := netip.ParsePrefix(host)
 		if err != nil || to != to.Masked() {
-			return d, fmt.Errorf(`invalid destination %q: must be an IPv4 address, a subnet such as 192.168.1.0/24, or "internet", `+
+			return d, fmt.Errorf("invalid destination %q: "+
+				`must be an IPv4 address, a subnet such as 192.168.1.0/24, or "internet", `+
 				"with an optional :PORT; host names are not supported", topology.Shorten(entry))
 		}
 		d.To = to
@@ -73,7 +74,8 @@ func (s ContainerSpec) EvadesEgress() string {
 		return "privileged"
 	}
 	for _, c := range s.CapAdd {
-		if slices.Contains([]string{"ALL", "NET_ADMIN", "NET_RAW", "SYS_ADMIN"}, strings.TrimPrefix(strings.ToUpper(c), "CAP_")) {
+		capability := strings.TrimPrefix(strings.ToUpper(c), "CAP_")
+		if slices.Contains([]string{"ALL", "NET_ADMIN", "NET_RAW", "SYS_ADMIN"}, capability) {
 			return "cap_add: " + c
 		}
 	}

@@ -46,8 +46,8 @@ type File struct {
 	Of  string `json:"of,omitempty"`
 	// UsedBy lists the apps whose desired revision uses the file. It is set only in API responses.
 	UsedBy []string `json:"used_by,omitempty"`
-	// Project means that a secret holds files of App's project, and is not one that the user has declared. It is set only
-	// in API responses.
+	// Project means that a secret holds files of App's project, and is not one that the user has declared. It is set
+	// only in API responses.
 	Project bool `json:"project,omitempty"`
 	// Content is never returned for a secret.
 	Content []byte `json:"content,omitempty"`
@@ -65,7 +65,8 @@ var fileName = lean.Regexp(`^[a-zA-Z0-9]([a-zA-Z0-9._-]{0,126}[a-zA-Z0-9])?$`)
 // ValidateFileName validates the name of a secret or config.
 func ValidateFileName(name string) error {
 	if !fileName.MatchString(name) {
-		return fmt.Errorf("invalid name %.80q: must be 1 to 128 letters, digits, '.', '_' or '-', and start and end with a letter or digit", name)
+		return fmt.Errorf("invalid name %.80q: must be 1 to 128 letters, digits, '.', '_' or '-', "+
+			"and start and end with a letter or digit", name)
 	}
 	return nil
 }
@@ -93,7 +94,8 @@ func (a App) WithFiles(version func(FileKind, string) (string, bool)) (App, []st
 	for n, s := range a.Services {
 		s.Spec.Secrets = fill(KindSecret, s.Spec.Secrets)
 		s.Spec.Configs = fill(KindConfig, s.Spec.Configs)
-		for _, name := range append(s.Web.secrets(), s.Logs.Secret, s.Logs.CA) { // their versions are not part of the container spec
+		// The versions of these secrets are not part of the container spec.
+		for _, name := range append(s.Web.secrets(), s.Logs.Secret, s.Logs.CA) {
 			if name != "" {
 				fill(KindSecret, []SecretUse{{Name: name}})
 			}
@@ -109,7 +111,8 @@ func (a App) WithFiles(version func(FileKind, string) (string, bool)) (App, []st
 
 // NotThere returns the error message for the missing files reported by WithFiles.
 func NotThere(app string, missing []string) string {
-	return fmt.Sprintf("deploy %s: %s not found: run `piccolo secret create` or `piccolo config create` first", app, strings.Join(missing, ", "))
+	return fmt.Sprintf("deploy %s: %s not found: run `piccolo secret create` or `piccolo config create` first",
+		app, strings.Join(missing, ", "))
 }
 
 // Files returns the container's secrets or configs, depending on kind.

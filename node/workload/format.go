@@ -28,19 +28,24 @@ func (r *Requirement) instance(i Instance) {
 	r.need(1, "x-piccolo: {logs: …}", i.Logs.To != "")
 	r.need(2, "protected or moved data", len(i.Homes) > 0)
 	r.need(2, "a template such as {{.Task.Slot}}", i.Spec.Templates)
-	r.need(2, "another app's network", slices.ContainsFunc(i.Spec.Networks, func(use NetworkUse) bool { return i.Networks[use.Name].OfApp }))
+	ofOtherApp := func(use NetworkUse) bool { return i.Networks[use.Name].OfApp }
+	r.need(2, "another app's network", slices.ContainsFunc(i.Spec.Networks, ofOtherApp))
 	r.need(2, "x-piccolo: {rules: …}", i.Gate != "")
 	r.need(2, "x-piccolo: {egress: …}", i.Spec.Egress != nil)
 	r.need(2, "a CDI device", len(i.Spec.CDI) > 0)
 	r.need(3, "x-piccolo: {probes: …}", i.Spec.Live != nil || i.Spec.Ready != nil)
 	r.need(3, "project files", slices.ContainsFunc(i.Spec.Secrets, SecretUse.FromProject))
-	r.need(DeliveryFormat, "a large project directory", slices.ContainsFunc(i.Spec.Secrets, func(u SecretUse) bool { return u.Layers(i.App) != "" }))
-	r.need(DeliveryFormat, "edits of project files", slices.ContainsFunc(i.Spec.Mounts, func(m Mount) bool { return m.Delivery != "" }))
-	r.need(3, "x-piccolo: {secret_env: …}", slices.ContainsFunc(i.Spec.Secrets, func(u SecretUse) bool { return u.Env != "" }))
+	layered := func(u SecretUse) bool { return u.Layers(i.App) != "" }
+	r.need(DeliveryFormat, "a large project directory", slices.ContainsFunc(i.Spec.Secrets, layered))
+	delivered := func(m Mount) bool { return m.Delivery != "" }
+	r.need(DeliveryFormat, "edits of project files", slices.ContainsFunc(i.Spec.Mounts, delivered))
+	isVariable := func(u SecretUse) bool { return u.Env != "" }
+	r.need(3, "x-piccolo: {secret_env: …}", slices.ContainsFunc(i.Spec.Secrets, isVariable))
 	r.need(tlsFormat, "an https probe", i.Spec.Live.is("HTTPS") || i.Spec.Ready.is("HTTPS"))
 	r.need(4, "a pre_start, post_start or pre_stop hook", i.Spec.HasHooks())
 	r.need(OrderFormat, "the timeout of a hook", i.Spec.HookTime() > 0)
-	r.need(4, "x-piccolo on a mount", slices.ContainsFunc(i.Spec.Mounts, func(m Mount) bool { return m.Scratch != "" || m.Shared() }))
+	hasExtension := func(m Mount) bool { return m.Scratch != "" || m.Shared() }
+	r.need(4, "x-piccolo on a mount", slices.ContainsFunc(i.Spec.Mounts, hasExtension))
 }
 
 // service is like instance, for fields that only masters read.
@@ -54,7 +59,8 @@ func (r *Requirement) service(s Service) {
 	r.need(3, "the user of a rule", s.HasRuleUser())
 	r.need(2, "x-piccolo: {autoscale: …}", s.Autoscale != nil)
 	r.need(2, "x-piccolo: {priority: …}", s.Priority != "")
-	r.need(1, "x-piccolo: {site: …}", slices.ContainsFunc(s.Placement.Constraints, func(c Constraint) bool { return c.Key == SiteConstraint }))
+	selectsSite := func(c Constraint) bool { return c.Key == SiteConstraint }
+	r.need(1, "x-piccolo: {site: …}", slices.ContainsFunc(s.Placement.Constraints, selectsSite))
 }
 
 // Requires returns the format that every master must support to store the app.

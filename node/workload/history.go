@@ -113,8 +113,13 @@ func CorrectTimes(entries []Past, now Past) {
 	for n := range entries {
 		e := &entries[n]
 		start, ok := began[e.Boot]
-		if at := start.Add(e.Up).Round(0).UTC(); ok && (!e.Trusted || at.Sub(e.At).Abs() > maxSkew) {
-			e.At, e.Trusted = at, true
+		if !ok {
+			continue
+		}
+		at := start.Add(e.Up).Round(0).UTC()
+		if !e.Trusted || at.Sub(e.At).Abs() > maxSkew {
+			e.At = at
+			e.Trusted = true
 		}
 	}
 }

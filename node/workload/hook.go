@@ -61,7 +61,8 @@ func (s ContainerSpec) HookTime() time.Duration {
 
 // SameCommand reports whether two hooks differ at most in their images and timeouts.
 func (h Hook) SameCommand(o Hook) bool {
-	h.Image, h.Timeout = o.Image, o.Timeout
+	h.Image = o.Image
+	h.Timeout = o.Timeout
 	return ContainerSpec{PreStart: []Hook{h}}.Hash() == ContainerSpec{PreStart: []Hook{o}}.Hash()
 }
 
@@ -175,10 +176,14 @@ func (s ContainerSpec) Step(step int) ContainerSpec {
 	out.Limits = cmp.Or(h.Limits, s.Limits)
 	out.Privileged = h.Privileged || s.Privileged
 	out.ReadOnly = h.ReadOnly || s.ReadOnly
-	for to, from := range map[*[]string][]string{&out.CapAdd: s.CapAdd, &out.CapDrop: s.CapDrop, &out.SecurityOpt: s.SecurityOpt} {
-		if len(*to) == 0 {
-			*to = from
-		}
+	if len(out.CapAdd) == 0 {
+		out.CapAdd = s.CapAdd
+	}
+	if len(out.CapDrop) == 0 {
+		out.CapDrop = s.CapDrop
+	}
+	if len(out.SecurityOpt) == 0 {
+		out.SecurityOpt = s.SecurityOpt
 	}
 	s = s.Only(0)
 	out.Env = map[string]string{}

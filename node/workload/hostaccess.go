@@ -50,7 +50,8 @@ func (i Instance) HostAccess() bool {
 			networks[use.Name] = i.Networks[use.Name]
 		}
 	}
-	return App{Name: i.App, Services: []Service{{Spec: i.Spec}}, Volumes: i.Volumes, Networks: networks}.HostAccess() != ""
+	app := App{Name: i.App, Services: []Service{{Spec: i.Spec}}, Volumes: i.Volumes, Networks: networks}
+	return app.HostAccess() != ""
 }
 
 // OfHost reports whether the volume could be any directory or device on the node.
@@ -81,14 +82,18 @@ func (s ContainerSpec) hostAccess(app string) string {
 		return "host port 22"
 	}
 	for _, m := range s.Mounts {
-		harmless := m.ReadOnly && m.SELinux == "" && slices.Contains([]string{"/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"}, m.Source)
+		timeZone := slices.Contains([]string{"/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"}, m.Source)
+		harmless := timeZone && m.ReadOnly && m.SELinux == ""
 		own := IsOwnPath(app, m.Source) && m.Propagation == ""
 		if m.Type == MountBind && !harmless && !own {
 			return "the host path " + m.Source
 		}
 	}
 	for _, c := range s.CapAdd { // default capabilities may be added back after `cap_drop: [ALL]`
-		usual := []string{"CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "NET_BIND_SERVICE", "NET_RAW", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"}
+		usual := []string{
+			"CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "NET_BIND_SERVICE", "NET_RAW",
+			"SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
+		}
 		if !slices.Contains(usual, strings.TrimPrefix(strings.ToUpper(c), "CAP_")) {
 			return "cap_add: " + c
 		}

@@ -100,13 +100,17 @@ func ValidDigest(text string) bool { return imageDigest.MatchString(text) }
 func ParseImageRef(text string) (ImageRef, error) {
 	var r ImageRef
 	rest, digest, digested := strings.Cut(strings.TrimPrefix(text, "docker://"), "@")
-	r.Name, r.Digest = rest, digest
+	r.Name = rest
+	r.Digest = digest
 	if at := strings.LastIndexByte(rest, ':'); at > strings.LastIndexByte(rest, '/') {
 		r.Name, r.Tag = rest[:at], rest[at+1:]
 	} else if !digested {
 		r.Tag = "latest"
 	}
-	for _, p := range []string{"localhost/", "docker.io/library/", "index.docker.io/library/", "docker.io/", "index.docker.io/"} {
+	defaultPrefixes := []string{
+		"localhost/", "docker.io/library/", "index.docker.io/library/", "docker.io/", "index.docker.io/",
+	}
+	for _, p := range defaultPrefixes {
 		if cut, ok := strings.CutPrefix(r.Name, p); ok {
 			r.Name = cut
 			break
@@ -150,7 +154,8 @@ func (p Plan) PullsWith(secret string, registries func(ImageRef) []string) bool 
 	return slices.ContainsFunc(p.Instances, func(i Instance) bool {
 		return slices.ContainsFunc(i.Spec.Images(), func(image string) bool {
 			r, err := ParseImageRef(image)
-			return err == nil && slices.ContainsFunc(registries(r), func(host string) bool { return RegistrySecret(host) == secret })
+			usesSecret := func(host string) bool { return RegistrySecret(host) == secret }
+			return err == nil && slices.ContainsFunc(registries(r), usesSecret)
 		})
 	})
 }
@@ -207,12 +212,15 @@ func (a App) WithImages(find func(ref string) (Image, bool), nodes []string) (Ap
 				return image
 			}
 			i, ok := find(r.Tagged())
-			if !ok || i.Registry != "" && (s.Spec.PullPolicy == PullNever || strings.HasPrefix(image, "localhost/")) { // refers to the node's local image
+			local := s.Spec.PullPolicy == PullNever || strings.HasPrefix(image, "localhost/")
+			if !ok || (local && i.Registry != "") { // a registry's digest does not apply to the node's own image
 				return image
 			}
 			archs := i.Architectures()
-			if len(nodes) > 0 && len(archs) > 0 && !slices.ContainsFunc(nodes, func(n string) bool { return slices.Contains(archs, n) }) {
-				unfit = append(unfit, fmt.Sprintf("%s is built for %s, but the nodes are %s", i.Ref, strings.Join(i.Platforms, ", "), strings.Join(nodes, ", ")))
+			supported := func(arch string) bool { return slices.Contains(archs, arch) }
+			if len(nodes) > 0 && len(archs) > 0 && !slices.ContainsFunc(nodes, supported) {
+				unfit = append(unfit, fmt.Sprintf("%s is built for %s, but the nodes are %s",
+					i.Ref, strings.Join(i.Platforms, ", "), strings.Join(nodes, ", ")))
 			}
 			if image == s.Spec.Image {
 				ownArchs = archs

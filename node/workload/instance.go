@@ -52,8 +52,8 @@ type Instance struct {
 	// replicas on other nodes satisfy its dependencies. It is cleared once the instance has started, so that the next
 	// cold start respects the order.
 	NoWait bool `json:"no_wait,omitempty"`
-	// Awaits names the dependencies that run only on other nodes. Before a cold start of an existing container, the node
-	// waits up to DependencyTimeout until those nodes report them. That needs no master.
+	// Awaits names the dependencies that run only on other nodes. Before a cold start of an existing container, the
+	// node waits up to DependencyTimeout until those nodes report them. That needs no master.
 	Awaits []string `json:"awaits,omitempty"`
 	// Missing lists the direct and indirect dependencies that have no ready instance, while
 	// this instance is failing. Its restart back-off ends when one leaves the list.
@@ -72,10 +72,11 @@ type Instance struct {
 	Stopped  bool  `json:"stopped,omitempty"`
 	StopMark int64 `json:"stop_mark,omitempty"`
 	// Finish means that a drain or a move waits for this job. The node reports its runs without delay, and lets the one
-	// in progress end before it applies Stopped. StopMark is set even without Stopped, so that the report confirms this.
+	// in progress end before it applies Stopped. StopMark is set even without Stopped, so that the report confirms
+	// this.
 	Finish bool `json:"finish,omitempty"`
-	// ServedUntil is when the job stopped on its previous node, if it had to stop before it moved. This node makes up the
-	// due times since then.
+	// ServedUntil is when the job stopped on its previous node, if it had to stop before it moved. This node makes up
+	// the due times since then.
 	ServedUntil time.Time `json:"served_until,omitzero"`
 	// Lingers is the time that the exclusive instance replaced by this one on the same node may need to stop. It is 0
 	// if there is none or once that instance is known to be gone.
@@ -184,10 +185,16 @@ func (s ContainerSpec) FilesLabel() string {
 
 // Labelled returns a partial Instance reconstructed from a container's labels.
 func Labelled(labels map[string]string) Instance {
-	i := Instance{ID: labels[LabelInstance], App: labels[LabelApp], Service: labels[LabelService], Slot: labels[LabelSlot]}
+	i := Instance{
+		ID:      labels[LabelInstance],
+		App:     labels[LabelApp],
+		Service: labels[LabelService],
+		Slot:    labels[LabelSlot],
+	}
 	var m mounted
 	if json.Unmarshal([]byte(labels[LabelFiles]), &m) == nil { // no valid label means no files
-		i.Spec.Secrets, i.Spec.Configs = m.Secrets, m.Configs
+		i.Spec.Secrets = m.Secrets
+		i.Spec.Configs = m.Configs
 	}
 	return i
 }
@@ -316,8 +323,13 @@ func (i InstanceStatus) Checked(file *HealthCheck) bool {
 // Compare orders instances for display: by app, service and slot.
 func (i InstanceStatus) Compare(o InstanceStatus) int {
 	number := func(slot string) int { n, _ := strconv.Atoi(slot); return n }
-	return cmp.Or(strings.Compare(i.App, o.App), strings.Compare(i.Service, o.Service), cmp.Compare(number(i.Slot), number(o.Slot)),
-		strings.Compare(i.NodeName, o.NodeName), strings.Compare(i.ID, o.ID))
+	return cmp.Or(
+		strings.Compare(i.App, o.App),
+		strings.Compare(i.Service, o.Service),
+		cmp.Compare(number(i.Slot), number(o.Slot)),
+		strings.Compare(i.NodeName, o.NodeName),
+		strings.Compare(i.ID, o.ID),
+	)
 }
 
 // MaxFailureLog and MaxFailureLine limit the lines, and the bytes per line, that a report includes for a failed
@@ -333,8 +345,8 @@ const StateNone InstanceState = ""
 // InstanceStates returns all states in lifecycle order.
 func InstanceStates() []InstanceState {
 	return []InstanceState{
-		StatePending, StatePulling, StateStarting, StateRunning, StateHealthy, StateUnhealthy, StateBackOff, StateStopping,
-		StateIdle, StateStopped, StateFailed, StateLost,
+		StatePending, StatePulling, StateStarting, StateRunning, StateHealthy, StateUnhealthy,
+		StateBackOff, StateStopping, StateIdle, StateStopped, StateFailed, StateLost,
 	}
 }
 
@@ -371,26 +383,27 @@ type LifeStep struct {
 
 // Life returns all valid state transitions.
 func Life() []LifeStep {
-	living := []InstanceState{StateRunning, StateHealthy, StateUnhealthy}
-	resting := []InstanceState{StateBackOff, StateIdle, StateStopped, StateFailed}
-	coming := []InstanceState{StatePending, StatePulling, StateStarting}
+	starting := []InstanceState{StatePending, StatePulling, StateStarting}
+	running := []InstanceState{StateRunning, StateHealthy, StateUnhealthy}
+	inactive := []InstanceState{StateBackOff, StateIdle, StateStopped, StateFailed}
+	activeOr := func(others ...InstanceState) []InstanceState { return slices.Concat(starting, running, others) }
 	known := slices.DeleteFunc(InstanceStates(), func(s InstanceState) bool { return s == StateLost })
 	return []LifeStep{
-		{[]InstanceState{StateNone}, LifePlanned, StatePending},
-		{slices.Concat(resting, []InstanceState{StatePulling, StateStarting}), LifeWaits, StatePending},
-		{append([]InstanceState{StatePending}, resting...), LifePull, StatePulling},
-		{slices.Concat([]InstanceState{StatePending, StatePulling}, resting), LifeStart, StateStarting},
-		{slices.Concat(coming, resting, []InstanceState{StateStopping}), LifeStarted, StateRunning},
-		{[]InstanceState{StateRunning, StateUnhealthy}, LifeWell, StateHealthy},
-		{[]InstanceState{StateRunning, StateHealthy}, LifeIll, StateUnhealthy},
-		{slices.Concat(coming, living, []InstanceState{StateStopping, StateIdle, StateStopped, StateFailed}), LifeRetry, StateBackOff},
-		{slices.Concat(coming, living, resting), LifeStop, StateStopping},
-		{slices.Concat(coming, living, []InstanceState{StateStopping, StateBackOff, StateStopped, StateFailed}), LifeIdle, StateIdle},
-		{slices.Concat(coming, living, []InstanceState{StateStopping, StateBackOff, StateIdle, StateFailed}), LifeDone, StateStopped},
-		{slices.Concat(coming, living, []InstanceState{StateStopping, StateBackOff, StateIdle, StateStopped}), LifeGivenUp, StateFailed},
-		{known, LifeGone, StateNone},
-		{known, LifeLost, StateLost},
-		{[]InstanceState{StateLost}, LifeHeard, StatePending},
+		{Signal: LifePlanned, To: StatePending, From: []InstanceState{StateNone}},
+		{Signal: LifeWaits, To: StatePending, From: slices.Concat(inactive, []InstanceState{StatePulling, StateStarting})},
+		{Signal: LifePull, To: StatePulling, From: append([]InstanceState{StatePending}, inactive...)},
+		{Signal: LifeStart, To: StateStarting, From: slices.Concat([]InstanceState{StatePending, StatePulling}, inactive)},
+		{Signal: LifeStarted, To: StateRunning, From: slices.Concat(starting, inactive, []InstanceState{StateStopping})},
+		{Signal: LifeWell, To: StateHealthy, From: []InstanceState{StateRunning, StateUnhealthy}},
+		{Signal: LifeIll, To: StateUnhealthy, From: []InstanceState{StateRunning, StateHealthy}},
+		{Signal: LifeRetry, To: StateBackOff, From: activeOr(StateStopping, StateIdle, StateStopped, StateFailed)},
+		{Signal: LifeStop, To: StateStopping, From: activeOr(inactive...)},
+		{Signal: LifeIdle, To: StateIdle, From: activeOr(StateStopping, StateBackOff, StateStopped, StateFailed)},
+		{Signal: LifeDone, To: StateStopped, From: activeOr(StateStopping, StateBackOff, StateIdle, StateFailed)},
+		{Signal: LifeGivenUp, To: StateFailed, From: activeOr(StateStopping, StateBackOff, StateIdle, StateStopped)},
+		{Signal: LifeGone, To: StateNone, From: known},
+		{Signal: LifeLost, To: StateLost, From: known},
+		{Signal: LifeHeard, To: StatePending, From: []InstanceState{StateLost}},
 	}
 }
 

@@ -60,5 +60,8 @@ type UsageHistory struct {
 // UsageFigures returns the names of the series in a UsageHistory. Memory is in MiB; network and disk_written are in
 // bytes per second.
 func UsageFigures() [8]string {
-	return [...]string{"cpu_percent", "load1", "memory_used", "disk_used_percent", "temperature", "network_received", "network_sent", "disk_written"}
+	return [...]string{
+		"cpu_percent", "load1", "memory_used", "disk_used_percent", "temperature",
+		"network_received", "network_sent", "disk_written",
+	}
 }

@@ -123,5 +123,6 @@ func (n ClusterNetwork) reserved(name string) bool {
 		return true
 	}
 	service, app, dotted := strings.Cut(name, ".")
-	return dotted && slices.ContainsFunc(n.Services, func(v NetworkService) bool { return v.App == app && v.Name == service })
+	matches := func(v NetworkService) bool { return v.App == app && v.Name == service }
+	return dotted && slices.ContainsFunc(n.Services, matches)
 }

@@ -111,7 +111,10 @@ func (n *ClusterNetwork) Unplanned(instances []Instance) iter.Seq2[NetworkServic
 		}
 		for _, v := range n.Services {
 			for _, e := range v.Endpoints {
-				if e.Slot == n.Slot && !slices.ContainsFunc(instances, func(i Instance) bool { return i.ID == e.Instance }) && !yield(v, e) {
+				if e.Slot != n.Slot || slices.ContainsFunc(instances, func(i Instance) bool { return i.ID == e.Instance }) {
+					continue
+				}
+				if !yield(v, e) {
 					return
 				}
 			}
@@ -174,7 +177,9 @@ func (a App) OnCluster() bool {
 // JoinsCluster reports whether any service uses the named network as a cluster-wide network.
 func (a App) JoinsCluster(network string) bool {
 	return slices.ContainsFunc(a.Services, func(s Service) bool {
-		return slices.ContainsFunc(s.Spec.Networks, func(use NetworkUse) bool { return use.Name == network && use.Cluster })
+		return slices.ContainsFunc(s.Spec.Networks, func(use NetworkUse) bool {
+			return use.Name == network && use.Cluster
+		})
 	})
 }
 
@@ -192,7 +197,9 @@ func (a App) DefinesNetwork(network string) bool {
 		}
 	}
 	return slices.ContainsFunc(a.Services, func(s Service) bool {
-		return slices.ContainsFunc(s.Spec.Networks, func(use NetworkUse) bool { return use.Name == network && use.IPv4Address+use.IPv6Address != "" })
+		return slices.ContainsFunc(s.Spec.Networks, func(use NetworkUse) bool {
+			return use.Name == network && use.IPv4Address+use.IPv6Address != ""
+		})
 	})
 }
 
@@ -211,7 +218,8 @@ func (a App) Reaches(s, o Service) bool {
 	if sameNode(s, o) || sameNode(o, s) {
 		return false
 	}
-	on, to := a.reachedOn(s), a.reachedOn(o)
+	on := a.reachedOn(s)
+	to := a.reachedOn(o)
 	if s.Spec.NetworkMode == "host" || o.Spec.NetworkMode == "host" {
 		return len(on)+len(to) > 0
 	}
@@ -308,7 +316,8 @@ func (n ClusterNetwork) place(i *Instance) {
 		i.Spec.ExtraHosts = n.hosts(*i)
 	}
 	if len(joined) > 0 && len(joined) < len(i.Spec.Networks) { // the first network gets the default route
-		if at := slices.IndexFunc(i.Spec.Networks, func(use NetworkUse) bool { return !i.Networks[use.Name].Internal }); at > 0 {
+		routed := func(use NetworkUse) bool { return !i.Networks[use.Name].Internal }
+		if at := slices.IndexFunc(i.Spec.Networks, routed); at > 0 {
 			i.Spec.Networks[0], i.Spec.Networks[at] = i.Spec.Networks[at], i.Spec.Networks[0]
 		}
 	}
@@ -324,7 +333,11 @@ func (n ClusterNetwork) place(i *Instance) {
 			use.Name += "/overflow"
 			name += "-overflow"
 		}
-		i.Networks[use.Name] = Network{Name: name, Subnets: []string{piece.String()}, DriverOpts: map[string]string{"mtu": tunnelMTU}}
+		i.Networks[use.Name] = Network{
+			Name:       name,
+			Subnets:    []string{piece.String()},
+			DriverOpts: map[string]string{"mtu": tunnelMTU},
+		}
 		if i.Host > 0 {
 			a := n.Range.Container(n.Slot, number, i.Host)
 			use.IPv4Address = a.String()
@@ -335,7 +348,8 @@ func (n ClusterNetwork) place(i *Instance) {
 	}
 	if len(joined) > 0 {
 		i.Range = n.Range
-		i.Spec.Ports = slices.DeleteFunc(slices.Clone(i.Spec.Ports), func(p PublishedPort) bool { return p.HostPort > 0 && !p.OwnNode })
+		clusterWide := func(p PublishedPort) bool { return p.HostPort > 0 && !p.OwnNode }
+		i.Spec.Ports = slices.DeleteFunc(slices.Clone(i.Spec.Ports), clusterWide)
 	}
 }
 

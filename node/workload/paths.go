@@ -8,23 +8,39 @@ import (
 // HoldsData reports whether the mount is a named volume or a writable bind mount of files. System paths, devices and
 // sockets are not data.
 func (m Mount) HoldsData() bool {
-	return m.Type == MountVolume && m.Source != "" || m.Type == MountBind && !m.ReadOnly && mayHoldData(m.Source)
+	switch m.Type {
+	case MountVolume:
+		return m.Source != ""
+	case MountBind:
+		return !m.ReadOnly && mayHoldData(m.Source)
+	}
+	return false
 }
 
-// UploadDir is the directory, in a master's runtime directory, in which it parses uploaded projects. Until that is done,
-// their relative paths are below it.
+// UploadDir is the directory, in a master's runtime directory, in which it parses uploaded projects. Until that is
+// done, their relative paths are below it.
 const UploadDir = "upload"
 
 func mayHoldData(path string) bool {
-	kept := PathWithin(path, "/run/media") || strings.Contains(path, "/"+UploadDir+"/") // udisks mounts disks in the first
-	runtime := (PathWithin(path, "/run") || PathWithin(path, "/var/run")) && !kept || PathWithin(path, "/tmp/.X11-unix") || strings.HasSuffix(path, ".sock")
-	return path != "" && !runtime && !OnEveryBoard(path)
+	if path == "" || PathWithin(path, "/tmp/.X11-unix") || strings.HasSuffix(path, ".sock") {
+		return false
+	}
+	runtime := PathWithin(path, "/run") || PathWithin(path, "/var/run")
+	removableDisk := PathWithin(path, "/run/media") // where udisks mounts them
+	uploaded := strings.Contains(path, "/"+UploadDir+"/")
+	if runtime && !removableDisk && !uploaded {
+		return false
+	}
+	return !OnEveryBoard(path)
 }
 
 // PathWithin reports whether path is dir or is below it. Both must be clean. Nothing is within "".
 func PathWithin(path, dir string) bool {
 	rest, ok := strings.CutPrefix(path, dir)
-	return ok && dir != "" && (rest == "" || rest[0] == '/' || dir == "/")
+	if !ok || dir == "" {
+		return false
+	}
+	return rest == "" || rest[0] == '/' || dir == "/"
 }
 
 // PathsOverlap reports whether two paths are equal or nested.
@@ -34,9 +50,9 @@ func PathsOverlap(a, b string) bool { return PathWithin(a, b) || PathWithin(b, a
 // floating volumes and for paths that cannot hold data.
 func (m Mount) HostPath(volumes map[string]Volume) string {
 	path := ""
-	if v := volumes[m.Source]; m.Type == MountBind {
+	if m.Type == MountBind {
 		path = m.Source
-	} else if len(v.DriverOpts) > 0 && !v.Floating {
+	} else if v := volumes[m.Source]; len(v.DriverOpts) > 0 && !v.Floating {
 		path = v.Bound()
 	}
 	if path == "" || !mayHoldData(path) {
@@ -97,11 +113,15 @@ const MaxKeptPaths = 500
 // MaxAnonymous limits InstanceStatus.Anonymous.
 const MaxAnonymous = 8
 
-// DataAbove returns the writable named volume or bind mount that a path in the container would be part of, if there were
-// no anonymous volumes. Its target may be the path itself.
+// DataAbove returns the writable named volume or bind mount that a path in the container would be part of, if there
+// were no anonymous volumes. Its target may be the path itself.
 func (s ContainerSpec) DataAbove(target string) (above Mount, ok bool) {
 	for _, m := range s.Mounts {
-		if m.Step == 0 && (m.Type != MountVolume || m.Source != "") && PathWithin(target, m.Target) && len(m.Target) > len(above.Target) {
+		anonymous := m.Type == MountVolume && m.Source == ""
+		if m.Step != 0 || anonymous {
+			continue
+		}
+		if PathWithin(target, m.Target) && len(m.Target) > len(above.Target) {
 			above = m
 		}
 	}

@@ -64,7 +64,8 @@ func (s ContainerSpec) probes(f findings) {
 			validPort := badPort == nil && n != 0
 			validPath := badPath == nil && !strings.Contains(path, " ")
 			if !validPort || !validPath || (hasPath && h.Test[0] == "TCP") {
-				f.add("invalid target %.80q: use a container port without a host, such as tcp: 5432 or http: 8080/health", h.Test[1])
+				f.add("invalid target %.80q: use a container port without a host, such as tcp: 5432 or http: 8080/health",
+					h.Test[1])
 			}
 			if s.NetworkMode == "none" {
 				f.add("cannot connect to a container with network_mode: none; use command")

@@ -21,8 +21,8 @@ const (
 	MaxLayeredFiles = 20_000
 )
 
-// Layers is the content of the secret for a read-only directory that is too large for one. Its files are in the layers of
-// an image, which no container runs.
+// Layers is the content of the secret for a read-only directory that is too large for one. Its files are in the layers
+// of an image, which no container runs.
 type Layers struct {
 	// Bytes is the size of the files, and Digests lists the layers, which are tar.gz archives.
 	Bytes   int64    `json:"bytes"`
@@ -32,14 +32,15 @@ type Layers struct {
 // OwnPath returns the host path of a name in an app's own space.
 func OwnPath(app, name string) string { return AppsDir + "/" + app + "/" + name }
 
-// IsOwnPath reports whether a host path is directly in the app's own space. Mounting it grants no host access, because no
-// such mount lets a container replace another one by a symbolic link. That is not true of deeper paths.
+// IsOwnPath reports whether a host path is directly in the app's own space. Mounting it grants no host access, because
+// no such mount lets a container replace another one by a symbolic link. That is not true of deeper paths.
 func IsOwnPath(app, hostPath string) bool {
 	name := path.Base(hostPath)
 	return hostPath == OwnPath(app, name) && ValidOwnName(name)
 }
 
-// ValidOwnName reports whether name can be used in an app's own space. Names with ".piccolo-" belong to volume transfers.
+// ValidOwnName reports whether name can be used in an app's own space. Names with ".piccolo-" belong to volume
+// transfers.
 func ValidOwnName(name string) bool {
 	const longest = 200 // leaves room for their suffixes
 	if name == "" || name == "." || name == ".." {
@@ -51,7 +52,8 @@ func ValidOwnName(name string) bool {
 // DeliveryFormat is the first format whose nodes deliver edits to writable project paths, and unpack Layers.
 const DeliveryFormat = 4
 
-// RemovalFormat is the first format whose nodes remove project files only on request, and accept choices for single paths.
+// RemovalFormat is the first format whose nodes remove project files only on request, and accept choices for single
+// paths.
 const RemovalFormat = 5
 
 // ValidDelivery reports whether id can be a Mount.Delivery.
@@ -85,7 +87,9 @@ func (s ContainerSpec) WithDeliveriesOf(app string, other ContainerSpec) Contain
 			}
 		}
 		fills := func(u SecretUse) bool { return u.Fills == name }
-		if ours, theirs := slices.IndexFunc(s.Secrets, fills), slices.IndexFunc(other.Secrets, fills); ours >= 0 && theirs >= 0 {
+		ours := slices.IndexFunc(s.Secrets, fills)
+		theirs := slices.IndexFunc(other.Secrets, fills)
+		if ours >= 0 && theirs >= 0 {
 			s.Secrets[ours] = other.Secrets[theirs]
 		}
 	}
@@ -101,9 +105,9 @@ func (a App) Deliveries() map[string]string {
 	return all.Deliveries(a.Name)
 }
 
-// The name of a secret with a read-only project path contains UploadMark. PrivateMark follows if some of its files are not
-// readable for all, and so must belong to the container's user.
-// Then come a hash of the files, and LayersMark if the secret holds Layers.
+// The name of a secret with a read-only project path contains UploadMark. PrivateMark follows if some of its files are
+// not readable for all, and so must belong to the container's user. Then come a hash of the files, and LayersMark if
+// the secret holds Layers.
 const UploadMark, PrivateMark, LayersMark = ".piccolo-", "private-", "-layers"
 
 // Layers returns the image with the files of an app's secret that holds Layers, or "" for any other secret.
@@ -125,7 +129,9 @@ func (u SecretUse) Private() bool { return strings.Contains(u.Name, UploadMark+P
 // Uploaded reports whether a secret holds files of the app's project, instead of being one that the user has declared.
 func (a App) Uploaded(secret string) bool {
 	return slices.ContainsFunc(a.Services, func(s Service) bool {
-		return slices.ContainsFunc(s.Spec.Secrets, func(u SecretUse) bool { return u.Name == secret && (u.FromProject() || u.Private()) })
+		return slices.ContainsFunc(s.Spec.Secrets, func(u SecretUse) bool {
+			return u.Name == secret && (u.FromProject() || u.Private())
+		})
 	})
 }
 

@@ -41,13 +41,18 @@ func (a App) LostRestrictions(next App) (lost []string) {
 
 // confined reports whether all networks of a service are internal.
 func (a App) confined(s Service) bool {
-	return len(s.Spec.Networks) > 0 && !slices.ContainsFunc(s.Spec.Networks, func(use NetworkUse) bool { return !a.Networks[use.Name].Internal })
+	routed := func(use NetworkUse) bool { return !a.Networks[use.Name].Internal }
+	return len(s.Spec.Networks) > 0 && !slices.ContainsFunc(s.Spec.Networks, routed)
 }
 
 // website returns the website that serves a host name with an optional path, or nil.
 func (a App) website(address string) (found *Web) {
 	for _, s := range a.Services {
-		if w := s.Web; w != nil && strings.HasPrefix(address+"/", w.Host+w.Path+"/") && (found == nil || len(w.Path) > len(found.Path)) {
+		w := s.Web
+		if w == nil || !strings.HasPrefix(address+"/", w.Host+w.Path+"/") {
+			continue
+		}
+		if found == nil || len(w.Path) > len(found.Path) {
 			found = w
 		}
 	}
@@ -60,13 +65,15 @@ func (w *Web) lost(next *Web, address string, back bool) (lost []string) {
 		return nil
 	}
 	add := func(what string) { lost = append(lost, fmt.Sprintf("website %s %s", address, what)) }
-	switch was, now := w.Access, next.Access; {
+	was := w.Access
+	now := next.Access
+	switch {
 	case was.BasicAuth != "" && now.BasicAuth == "":
 		add("no longer requires a password")
 	case was.BasicAuth != "" && now.BasicAuth != was.BasicAuth && back:
 		add("accepts its earlier passwords again")
 	}
-	switch was, now := w.Access, next.Access; {
+	switch {
 	case was.AllowFrom == "":
 	case now.AllowFrom == "":
 		add("is no longer limited by allow_from")

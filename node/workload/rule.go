@@ -15,8 +15,8 @@ const (
 	MaxSignalValue = 256
 )
 
-// Rule is a trigger and an action on the rule's own service. A rule without a trigger acts only on request. Package rule
-// validates and evaluates it.
+// Rule is a trigger and an action on the rule's own service. A rule without a trigger acts only on request. Package
+// rule validates and evaluates it.
 type Rule struct {
 	// Name is unique within the service. In a Compose file, it defaults to Do.
 	Name string `json:"name"`

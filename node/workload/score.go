@@ -68,8 +68,11 @@ func HealthOf(cluster string, nodes []topology.Node, apps []AppStatus, alerts []
 			lost += 100 - s.Score
 		}
 		if lost > 0 {
+			// Nodes and apps each account for half of the cluster's score. Deductions are rounded up.
 			n := len(half.scores)
-			h.Cluster.deduct(true, (lost+2*n-1)/(2*n), "the %s have an average score of %d", half.what, 100-(lost+n-1)/n)
+			points := (lost + 2*n - 1) / (2 * n)
+			average := 100 - (lost+n-1)/n
+			h.Cluster.deduct(true, points, "the %s have an average score of %d", half.what, average)
 		}
 	}
 	h.Cluster.deductAlerts(alerts, func(a Alert) bool { return a.Node == "" && a.App == "" })

@@ -11,7 +11,8 @@ import (
 // CheckContent returns an error if u sets a variable that cannot hold content. The error does not reveal the content.
 func (u SecretUse) CheckContent(content []byte) error {
 	if u.Env != "" && (len(content) > maxText || bytes.ContainsRune(content, 0) || !utf8.Valid(content)) {
-		return topology.Invalidf("secret %s cannot be the variable %s: it must be UTF-8 text of at most %d KiB without NUL bytes; mount it as a file instead",
+		return topology.Invalidf("secret %s cannot be the variable %s: "+
+			"it must be UTF-8 text of at most %d KiB without NUL bytes; mount it as a file instead",
 			u.Name, u.Env, maxText>>10)
 	}
 	return nil

@@ -211,8 +211,8 @@ type Mount struct {
 	Scratch string `json:"scratch,omitempty"`
 	// Step, unless it is 0, is the position in PreStart of the only hook that has this mount, counted from 1.
 	Step int `json:"step,omitempty"`
-	// Delivery names the version of the project's files that a path in the app's own space is to have; see OwnPath. It begins
-	// with their digest. It is empty if no version is known.
+	// Delivery names the version of the project's files that a path in the app's own space is to have; see OwnPath. It
+	// begins with their digest. It is empty if no version is known.
 	Delivery string `json:"delivery,omitempty"`
 }
 
@@ -279,7 +279,8 @@ type HealthCheck struct {
 // Deadline returns the time after its start by which a container has either passed the check or used up its retries.
 // The result is between one second and one year.
 func (h HealthCheck) Deadline() topology.Duration {
-	d := float64(h.StartPeriod) + float64(h.Interval)*float64(h.Retries) // image values are unvalidated and may overflow
+	// An image's values are not validated, and could overflow an integer.
+	d := float64(h.StartPeriod) + float64(h.Interval)*float64(h.Retries)
 	return topology.Duration(min(max(d, float64(time.Second)), float64(maxDuration)))
 }
 
@@ -311,9 +312,11 @@ type Logging struct {
 
 // OnEveryBoard reports whether path is a system path that exists on every node and holds no service data.
 func OnEveryBoard(path string) bool {
-	below := []string{"/dev", "/etc/group", "/etc/hostname", "/etc/hosts", "/etc/localtime", "/etc/machine-id", "/etc/os-release", "/etc/passwd",
-		"/etc/resolv.conf", "/etc/ssl/certs", "/etc/timezone", "/lib/modules", "/proc", "/run/dbus", "/run/podman", "/run/systemd", "/run/udev",
-		"/sys", "/usr/share/zoneinfo", "/var/log", "/var/run/dbus"}
+	below := []string{
+		"/dev", "/etc/group", "/etc/hostname", "/etc/hosts", "/etc/localtime", "/etc/machine-id", "/etc/os-release",
+		"/etc/passwd", "/etc/resolv.conf", "/etc/ssl/certs", "/etc/timezone", "/lib/modules", "/proc", "/run/dbus",
+		"/run/podman", "/run/systemd", "/run/udev", "/sys", "/usr/share/zoneinfo", "/var/log", "/var/run/dbus",
+	}
 	return slices.Contains([]string{"/", "/run", "/var/run", "/tmp"}, path) ||
 		slices.ContainsFunc(below, func(p string) bool { return path == p || strings.HasPrefix(path, p+"/") })
 }

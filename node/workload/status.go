@@ -23,8 +23,8 @@ const (
 	// means that it has been restored.
 	AppRollingBack AppState = "RollingBack"
 	AppRolledBack  AppState = "RolledBack"
-	// AppPaused means that the desired revision failed, and there is no revision to roll back to, the rollback failed too,
-	// or the user must decide.
+	// AppPaused means that the desired revision failed, and there is no revision to roll back to, the rollback failed
+	// too, or the user must decide.
 	AppPaused  AppState = "Paused"
 	AppStopped AppState = "Stopped"
 )
@@ -104,11 +104,12 @@ const (
 	VerdictDegraded Verdict = "degraded"
 )
 
-// recoveryTime is how long a degraded app may take to recover from a dependency that was down, or from a node's restart.
+// recoveryTime is how long a degraded app may take to recover from a dependency that was down, or from a node's
+// restart.
 const recoveryTime = 20 * time.Second
 
-// Judge returns the Verdict for s. If time alone can change it, again is the time until then. It ignores the instances of
-// other apps.
+// Judge returns the Verdict for s. If time alone can change it, again is the time until then. It ignores the instances
+// of other apps.
 func (s AppStatus) Judge(instances []InstanceStatus, now time.Time) (v Verdict, again time.Duration) {
 	if s.State == AppDegraded {
 		again = s.recovery(instances, now)
@@ -126,8 +127,8 @@ func (s AppStatus) Judge(instances []InstanceStatus, now time.Time) (v Verdict, 
 	return VerdictSucceeded, 0
 }
 
-// recovery returns what is left of the recoveryTime since an instance last changed. If an instance will not be ready soon,
-// only the loss of a node counts: the node may be restarting, and the others may be waiting for it.
+// recovery returns what is left of the recoveryTime since an instance last changed. If an instance will not be ready
+// soon, only the loss of a node counts: the node may be restarting, and the others may be waiting for it.
 func (s AppStatus) recovery(instances []InstanceStatus, now time.Time) time.Duration {
 	var changed, lost time.Duration
 	stuck := false
@@ -162,8 +163,14 @@ func (s AppStatus) RestartFailed() bool {
 // Describe computes the status of an app. The instances must include all of the app's, even unscheduled ones.
 func Describe(record AppRecord, shown App, rollout Rollout, instances []InstanceStatus) AppStatus {
 	s := AppStatus{
-		Name: record.Name, Revision: record.Revision, Running: rollout.Good, Services: []ServiceStatus{},
-		Generation: record.Generation, Since: rollout.Since, CreatedAt: shown.CreatedAt, By: shown.By,
+		Name:       record.Name,
+		Revision:   record.Revision,
+		Running:    rollout.Good,
+		Services:   []ServiceStatus{},
+		Generation: record.Generation,
+		Since:      rollout.Since,
+		CreatedAt:  shown.CreatedAt,
+		By:         shown.By,
 	}
 	s.Previous = rollout.Before
 	if rollout.Good != record.Revision {
@@ -263,7 +270,8 @@ func (i InstanceStatus) Good(s Service) bool {
 		if i.Halted && !i.Completed { // it exited because it was told to stop
 			return false
 		}
-		return i.ExitCode == 0 && !s.IsJob() && (s.Spec.Restart.Policy == RestartNo || s.Spec.Restart.Policy == RestartOnFailure)
+		staysStopped := s.Spec.Restart.Policy == RestartNo || s.Spec.Restart.Policy == RestartOnFailure
+		return i.ExitCode == 0 && !s.IsJob() && staysStopped
 	case StateLost:
 		return i.Completed
 	}

@@ -122,7 +122,8 @@ func (r StreamRequest) Container() string {
 func (r StreamRequest) Validate() error {
 	if f := r.Feature; f != nil {
 		if f.Name == "" || len(f.Name)+len(f.Body) > MaxFeatureBytes || r != (StreamRequest{Feature: f}) {
-			return topology.Invalidf("a feature request must have a name, at most %d bytes, and no other fields", MaxFeatureBytes)
+			return topology.Invalidf("a feature request must have a name, at most %d bytes, and no other fields",
+				MaxFeatureBytes)
 		}
 		return nil
 	}

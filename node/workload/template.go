@@ -73,5 +73,6 @@ func (s ContainerSpec) sampleHostname() string {
 	if !s.Templates {
 		return s.Hostname
 	}
-	return fillIn(s.Hostname, templateValues(Plan{Node: "n", Name: "n"}, Instance{ID: "i", App: "a", Service: "s", Slot: "1"}))
+	samples := templateValues(Plan{Node: "n", Name: "n"}, Instance{ID: "i", App: "a", Service: "s", Slot: "1"})
+	return fillIn(s.Hostname, samples)
 }

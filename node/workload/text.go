@@ -34,7 +34,9 @@ func (m mark) encode() Marks { return Marks(fmt.Sprintf(markFormat, m.kind, m.fr
 
 // decode returns the marks in order. A malformed mark gets an unknown kind, and ends the list.
 func (s Marks) decode() (all []mark) {
-	for r, end := strings.NewReader(string(s)), 0; r.Len() > 0; {
+	r := strings.NewReader(string(s))
+	end := 0
+	for r.Len() > 0 {
 		var m mark
 		if _, err := fmt.Fscanf(r, markFormat, &m.kind, &m.from, &m.to); err != nil || m.from < end || m.to < m.from {
 			return append(all, mark{'?', end, end})

@@ -111,7 +111,8 @@ func (g UpgradeGate) Validate() error {
 	tooShort := min(g.Watch, g.Timeout) < topology.Duration(time.Second)
 	tooLong := max(g.Watch, g.Timeout) > topology.Duration(maxGateTime)
 	if tooShort || tooLong {
-		return topology.Invalidf("watch (%v) and timeout (%v) must each be between 1s and 1h", time.Duration(g.Watch), time.Duration(g.Timeout))
+		return topology.Invalidf("watch (%v) and timeout (%v) must each be between 1s and 1h",
+			time.Duration(g.Watch), time.Duration(g.Timeout))
 	}
 	return nil
 }

@@ -195,7 +195,8 @@ func (a App) cycles(f findings) {
 	var visit func(name string)
 	visit = func(name string) {
 		if i := slices.Index(chain, name); i >= 0 {
-			f.add("service %s: depends_on: dependency cycle detected: %s", name, strings.Join(append(slices.Clone(chain[i:]), name), " → "))
+			cycle := append(slices.Clone(chain[i:]), name)
+			f.add("service %s: depends_on: dependency cycle detected: %s", name, strings.Join(cycle, " → "))
 			return
 		}
 		if done[name] {
@@ -223,7 +224,9 @@ func (p Placement) validate(f findings) {
 			f.at("constraints").check(topology.ValidateLabel(label, ""))
 		case c.Key == "node.role" && !topology.Role(c.Value).Valid():
 			f.add("constraints: invalid role %.32q: must be master or sub", c.Value)
-		case !slices.Contains([]string{"node.id", "node.hostname", "node.role", "node.platform.os", "node.platform.arch", SiteConstraint}, c.Key):
+		case !slices.Contains([]string{
+			"node.id", "node.hostname", "node.role", "node.platform.os", "node.platform.arch", SiteConstraint,
+		}, c.Key):
 			f.add("constraints: unknown node attribute %.70q", c.Key)
 		}
 	}
@@ -388,7 +391,8 @@ func (s ContainerSpec) validate(f findings) {
 		f.add("reservations: the CPU reservation (%g) exceeds the limit (%g)", s.Reservations.CPU, s.Limits.CPU)
 	}
 	if s.Limits.Memory > 0 && s.Reservations.Memory > s.Limits.Memory {
-		f.add("reservations: the memory reservation (%d bytes) exceeds the limit (%d bytes)", s.Reservations.Memory, s.Limits.Memory)
+		f.add("reservations: the memory reservation (%d bytes) exceeds the limit (%d bytes)",
+			s.Reservations.Memory, s.Limits.Memory)
 	}
 	duration(f, "stop_grace", s.StopGrace)
 	duration(f, "stop_after", s.StopAfter)
@@ -470,7 +474,8 @@ func (s ContainerSpec) network(f findings) {
 	if s.NetworkMode != "" && s.NetworkMode != "host" && s.NetworkMode != "none" && s.SharesNetwork() == "" {
 		f.add("network_mode: invalid value %.80q: must be host, none or service:NAME", s.NetworkMode)
 	}
-	if shared := s.SharesNetwork(); shared != "" && len(s.Ports)+len(s.ExtraHosts)+len(s.DNS)+len(s.DNSSearch)+len(s.DNSOptions) > 0 {
+	networkSettings := len(s.Ports) + len(s.ExtraHosts) + len(s.DNS) + len(s.DNSSearch) + len(s.DNSOptions)
+	if shared := s.SharesNetwork(); shared != "" && networkSettings > 0 {
 		f.add("network_mode: ports, extra_hosts and dns must be set on %.70s, which owns the network", shared)
 	}
 	if s.NetworkMode != "" && len(s.Networks) > 0 {
@@ -551,7 +556,8 @@ func (s ContainerSpec) files(f findings) {
 	entries(f, "devices", len(s.Devices))
 	for _, d := range s.Devices {
 		if !absolute(d.Source) || !strings.HasPrefix(d.Source, "/dev/") || !absolute(d.Target) {
-			f.add("devices: invalid mapping %.80q:%.80q: the source must be under /dev and the target must be absolute", d.Source, d.Target)
+			f.add("devices: invalid mapping %.80q:%.80q: the source must be under /dev and the target must be absolute",
+				d.Source, d.Target)
 		}
 		if d.Permissions == "" || strings.Trim(d.Permissions, "rwm") != "" || len(d.Permissions) > 3 {
 			f.add("devices: invalid permissions %.32q: must be a combination of r, w and m", d.Permissions)
@@ -573,7 +579,8 @@ func (s ContainerSpec) files(f findings) {
 				f.add("configs: %.70s: only a secret can be a variable", use.Name)
 			}
 			if !resourceName(use.Name) {
-				f.add("%s: invalid name %.70q: must be 1 to %d letters, digits, '.', '_' or '-', starting with a letter or digit", field, use.Name, maxResource)
+				f.add("%s: invalid name %.70q: must be 1 to %d letters, digits, '.', '_' or '-', "+
+					"starting with a letter or digit", field, use.Name, maxResource)
 			}
 			validUID := use.UID >= 0 && use.UID <= maxNumber
 			validGID := use.GID >= 0 && use.GID <= maxNumber

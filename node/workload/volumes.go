@@ -59,7 +59,8 @@ func (a App) NetworkNamed(name string) string {
 // Bound returns the host path that the volume's driver_opts bind mount, or "" for other volumes.
 func (v Volume) Bound() string {
 	options := strings.Split(v.DriverOpts["o"], ",")
-	if device := v.DriverOpts["device"]; device != "" && (slices.Contains(options, "bind") || slices.Contains(options, "rbind")) {
+	binds := slices.Contains(options, "bind") || slices.Contains(options, "rbind")
+	if device := v.DriverOpts["device"]; device != "" && binds {
 		return path.Clean(device)
 	}
 	return ""
@@ -145,7 +146,12 @@ func (v KeptVolume) Compare(o KeptVolume) int {
 		}
 		return 0
 	}
-	return cmp.Or(cmp.Compare(last(v), last(o)), strings.Compare(v.App, o.App), strings.Compare(v.Name, o.Name), strings.Compare(v.NodeName, o.NodeName))
+	return cmp.Or(
+		cmp.Compare(last(v), last(o)),
+		strings.Compare(v.App, o.App),
+		strings.Compare(v.Name, o.Name),
+		strings.Compare(v.NodeName, o.NodeName),
+	)
 }
 
 // LeftData records the app data on a node that was removed from the cluster. Instances that need the data wait until it
@@ -259,7 +265,8 @@ func bringBack(left []LeftData, n topology.Node, volume string) {
 func (d LeftData) Without(app string, volumes []string) LeftData {
 	d.Volumes = maps.Clone(d.Volumes)
 	maps.DeleteFunc(d.Volumes, func(name string, _ LeftVolume) bool { return slices.Contains(volumes, name) })
-	d.Slots = slices.DeleteFunc(slices.Clone(d.Slots), func(slot string) bool { return strings.HasPrefix(slot, app+"/") })
+	ofApp := func(slot string) bool { return strings.HasPrefix(slot, app+"/") }
+	d.Slots = slices.DeleteFunc(slices.Clone(d.Slots), ofApp)
 	return d
 }
 

@@ -151,7 +151,8 @@ var webPathPattern = lean.Regexp(`^(/[A-Za-z0-9._~-]+)*$`)
 // ValidateWebPath validates Web.Path. The empty path stands for the whole host.
 func ValidateWebPath(p string) error {
 	if len(p) > maxWebPath || !webPathPattern.MatchString(p) || p != "" && path.Clean(p) != p {
-		return fmt.Errorf("invalid path %.70q: must be like /api or /api/v1, with at most %d letters, digits, '.', '_', '~' and '-'", p, maxWebPath)
+		return fmt.Errorf("invalid path %.70q: must be like /api or /api/v1, "+
+			"with at most %d letters, digits, '.', '_', '~' and '-'", p, maxWebPath)
 	}
 	return nil
 }
@@ -190,7 +191,8 @@ func parseNetworks(noun, list string) ([]netip.Prefix, error) {
 			p, err = a.Prefix(a.BitLen())
 		}
 		if err != nil {
-			return nil, fmt.Errorf("invalid %s %.70q: must be an IP address or a network such as 192.168.1.0/24", noun, text)
+			return nil, fmt.Errorf("invalid %s %.70q: must be an IP address or a network such as 192.168.1.0/24",
+				noun, text)
 		}
 		out = append(out, p)
 	}
@@ -211,18 +213,19 @@ func (w Web) Requires() Requirement {
 
 // hosts checks that services that share a hostname have different paths and the same certificate.
 func (a App) hosts(f findings) {
-	of, secrets := map[string]string{}, map[string]string{}
+	services := map[string]string{} // by route
+	secrets := map[string]string{}  // by host
 	for _, s := range a.Services {
 		if s.Web == nil {
 			continue
 		}
 		route := s.Web.Host + s.Web.Path
-		if other := of[route]; other != "" {
+		if other := services[route]; other != "" {
 			f.add("service %s: host %.70s is already used by service %s", s.Name, route, other)
 		} else if secret, shared := secrets[s.Web.Host]; shared && secret != s.Web.Secret {
 			f.add("service %s: all services of host %.70s must name the same certificate", s.Name, s.Web.Host)
 		}
-		of[route] = s.Name
+		services[route] = s.Name
 		secrets[s.Web.Host] = s.Web.Secret
 	}
 }

@@ -94,7 +94,8 @@ func ParseWebLogins(content []byte) (map[string]WebLogin, error) {
 			continue
 		}
 		user, password, _ := strings.Cut(line, ":")
-		user, password = strings.TrimSpace(user), strings.TrimSpace(password)
+		user = strings.TrimSpace(user)
+		password = strings.TrimSpace(password)
 		hashed := bcryptHash.MatchString(password)
 		switch _, repeated := logins[user]; {
 		case user == "" || password == "":

@@ -38,7 +38,13 @@ func NewKey(cluster, fingerprint string, now time.Time) (Key, error) {
 	if err != nil {
 		return Key{}, fmt.Errorf("generate recovery key: %w", err)
 	}
-	k := Key{identity: identity, Cluster: cluster, ClusterID: ClusterIDOf(fingerprint), Fingerprint: fingerprint, Created: now.UTC().Truncate(time.Second)}
+	k := Key{
+		identity:    identity,
+		Cluster:     cluster,
+		ClusterID:   ClusterIDOf(fingerprint),
+		Fingerprint: fingerprint,
+		Created:     now.UTC().Truncate(time.Second),
+	}
 	if err := k.validate(); err != nil {
 		return Key{}, fmt.Errorf("generate recovery key: %w", err)
 	}
@@ -85,7 +91,8 @@ func (k Key) Encode() []byte {
 
 // DecodeText returns the content of a text file as UTF-8. A byte order mark, which may select UTF-16, is removed.
 func DecodeText(content []byte) string {
-	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), content) // invalid UTF-16 is replaced, not rejected
+	// Invalid UTF-16 is replaced, not rejected.
+	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), content)
 	return string(text)
 }
 
@@ -104,8 +111,14 @@ func parseKey(text []byte) (k Key, err error) {
 	if len(text) > MaxKeyFile {
 		return k, fmt.Errorf("the file is larger than %d bytes", MaxKeyFile)
 	}
-	public, comments := "", map[string]*string{"cluster": &k.Cluster, "cluster id": &k.ClusterID, "fingerprint": &k.Fingerprint}
-	comments["public key"], comments["created"] = &public, new(string)
+	var public, created string
+	comments := map[string]*string{
+		"cluster":     &k.Cluster,
+		"cluster id":  &k.ClusterID,
+		"fingerprint": &k.Fingerprint,
+		"public key":  &public,
+		"created":     &created,
+	}
 	n := 0
 	for line := range strings.Lines(DecodeText(text)) {
 		n++
@@ -119,9 +132,12 @@ func parseKey(text []byte) (k Key, err error) {
 		case k.identity != nil:
 			return Key{}, fmt.Errorf("line %d has a second key: the file must contain only one", n)
 		default:
-			if k.identity, err = age.ParseX25519Identity(line); err != nil && strings.HasPrefix(strings.ToUpper(line), keyPrefix) {
-				return Key{}, fmt.Errorf("the key on line %d is mistyped or incomplete: compare it with another copy (it has 74 characters, with no lowercase letters)", n)
-			} else if err != nil {
+			k.identity, err = age.ParseX25519Identity(line)
+			if err != nil && strings.HasPrefix(strings.ToUpper(line), keyPrefix) {
+				return Key{}, fmt.Errorf("the key on line %d is mistyped or incomplete: "+
+					"compare it with another copy (it has 74 characters, with no lowercase letters)", n)
+			}
+			if err != nil {
 				return Key{}, fmt.Errorf("line %d is not a valid key: a key begins with AGE-SECRET-KEY-1", n)
 			}
 		}
@@ -130,14 +146,16 @@ func parseKey(text []byte) (k Key, err error) {
 	case k.identity == nil:
 		return Key{}, errors.New("no key found in the file")
 	case k.Cluster == "" || k.ClusterID == "" || k.Fingerprint == "":
-		return Key{}, errors.New(`the lines "# cluster:", "# cluster id:" and "# fingerprint:" are required: use the whole file, not only the key`)
+		return Key{}, errors.New(`the lines "# cluster:", "# cluster id:" and "# fingerprint:" are required: ` +
+			"use the whole file, not only the key")
 	case public != "" && public != k.Recipient():
 		return Key{}, errors.New("the public key does not match the private key")
 	}
 	if err := k.validate(); err != nil {
-		return Key{}, fmt.Errorf("the comments that identify the cluster are invalid (%w): compare them with another copy", err)
+		return Key{}, fmt.Errorf("the comments that identify the cluster are invalid (%w): "+
+			"compare them with another copy", err)
 	}
-	k.Created, _ = time.Parse(time.RFC3339, *comments["created"])
+	k.Created, _ = time.Parse(time.RFC3339, created)
 	return k, nil
 }
 
@@ -163,4 +181,5 @@ func ValidateRecipient(recipient string) error {
 }
 
 // KeyHint says where to find the recovery key.
-const KeyHint = "use --key FILE; `piccolo install` saved it as ~/.config/piccolo/recovery-CLUSTER.key, and `piccolo init` as recovery.key next to admin.token"
+const KeyHint = "use --key FILE; `piccolo install` saved it as ~/.config/piccolo/recovery-CLUSTER.key, " +
+	"and `piccolo init` as recovery.key next to admin.token"

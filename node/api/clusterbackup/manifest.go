@@ -75,7 +75,7 @@ func ClusterIDOf(fingerprint string) string { return "c-" + fingerprint[:min(len
 // Validate returns an error that names an invalid field, if there is one.
 func (m Manifest) Validate() error {
 	for name, text := range map[string]string{"node": m.Node, "version": m.Version} {
-		if !word(text) {
+		if !shortAndPrintable(text) {
 			return fmt.Errorf("invalid %s %.40q: must be a short printable string", name, text)
 		}
 	}
@@ -100,8 +100,8 @@ func (m Manifest) Validate() error {
 	return nil
 }
 
-// word reports whether text is short and printable.
-func word(text string) bool {
+// shortAndPrintable reports whether text is short and printable.
+func shortAndPrintable(text string) bool {
 	hidden := func(r rune) bool { return r < ' ' || r == 0x7f || r == '\uFFFD' }
 	return text != "" && len(text) <= maxWord && !strings.ContainsFunc(text, hidden)
 }
@@ -136,7 +136,7 @@ func readHead(r io.Reader) (m Manifest, manifest []byte, err error) {
 	n, err := io.ReadFull(r, begin)
 	begin = begin[:n]
 	switch {
-	case err != nil && !ended(err):
+	case err != nil && !isEOF(err):
 		return m, nil, err
 	case n == 0:
 		return m, nil, fmt.Errorf("%w: the file is empty", ErrNotBundle)
@@ -155,7 +155,7 @@ func readHead(r io.Reader) (m Manifest, manifest []byte, err error) {
 	}
 	manifest = make([]byte, size)
 	if _, err := io.ReadFull(r, manifest); err != nil {
-		if ended(err) {
+		if isEOF(err) {
 			err = fmt.Errorf("%w: the manifest is truncated", ErrDamaged)
 		}
 		return m, nil, err
@@ -169,4 +169,4 @@ func readHead(r io.Reader) (m Manifest, manifest []byte, err error) {
 	return m, manifest, nil
 }
 
-func ended(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }
+func isEOF(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }

@@ -47,7 +47,7 @@ func (f *frame) open(key Key, take func(Manifest, string, io.Reader) error) (Inf
 	if err != nil {
 		return Info{}, err
 	}
-	if err := fits(m, key); err != nil {
+	if err := checkKey(m, key); err != nil {
 		return Info{Manifest: m}, err
 	}
 	a := &archive{m: m, manifest: manifest, take: take}
@@ -65,15 +65,17 @@ func (f *frame) open(key Key, take func(Manifest, string, io.Reader) error) (Inf
 	return Info{Manifest: m}, fmt.Errorf("%w: invalid encrypted content: %w", ErrDamaged, err)
 }
 
-// fits checks the key against the unauthenticated manifest, to give a specific error before decrypting.
-func fits(m Manifest, key Key) error {
+// checkKey checks the key against the unauthenticated manifest, to give a specific error before decrypting.
+func checkKey(m Manifest, key Key) error {
 	switch {
 	case key.identity == nil:
 		return ErrBadKey
 	case m.Fingerprint != key.Fingerprint:
-		return fmt.Errorf("%w: the backup is from %s (%s), the key is for %s (%s)", ErrOtherCluster, m.Cluster, m.ClusterID, key.Cluster, key.ClusterID)
+		return fmt.Errorf("%w: the backup is from %s (%s), the key is for %s (%s)",
+			ErrOtherCluster, m.Cluster, m.ClusterID, key.Cluster, key.ClusterID)
 	case m.Recipient != key.Recipient():
-		return fmt.Errorf("%w: the backup is encrypted for public key %s, not %s: try an older or newer recovery key of the cluster", ErrWrongKey, m.Recipient, key.Recipient())
+		return fmt.Errorf("%w: the backup is encrypted for public key %s, not %s: "+
+			"try an older or newer recovery key of the cluster", ErrWrongKey, m.Recipient, key.Recipient())
 	}
 	return nil
 }

@@ -59,7 +59,8 @@ func write(w io.Writer, m Manifest, p Parts) (Info, error) {
 	if err != nil {
 		return Info{}, fmt.Errorf("recipient: %w", err)
 	}
-	sum, counted := sha256.New(), &counter{w: w}
+	sum := sha256.New()
+	counted := &counter{w: w}
 	out := io.MultiWriter(counted, sum)
 	if _, err := out.Write(head); err != nil {
 		return Info{}, err
@@ -83,12 +84,25 @@ func write(w io.Writer, m Manifest, p Parts) (Info, error) {
 func writeParts(w io.Writer, m Manifest, manifest []byte, p Parts) error {
 	archive := tar.NewWriter(w)
 	begin := func(name string, size int64) error {
-		return archive.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o600, ModTime: m.Time.Truncate(time.Second), Format: tar.FormatPAX})
+		return archive.WriteHeader(&tar.Header{
+			Typeflag: tar.TypeReg,
+			Name:     name,
+			Size:     size,
+			Mode:     0o600,
+			ModTime:  m.Time.Truncate(time.Second),
+			Format:   tar.FormatPAX,
+		})
 	}
 	for _, part := range []struct {
 		name string
 		data []byte
-	}{{manifestName, manifest}, {CACertName, p.CACert}, {CAKeyName, p.CAKey}, {StoreKeyName, p.StoreKey}, {GossipName, p.GossipKeys}} {
+	}{
+		{manifestName, manifest},
+		{CACertName, p.CACert},
+		{CAKeyName, p.CAKey},
+		{StoreKeyName, p.StoreKey},
+		{GossipName, p.GossipKeys},
+	} {
 		if len(part.data) == 0 || len(part.data) > maxPart {
 			return fmt.Errorf("part %s has %d bytes: must be between 1 and %d", part.name, len(part.data), maxPart)
 		}
@@ -106,7 +120,8 @@ func writeParts(w io.Writer, m Manifest, manifest []byte, p Parts) error {
 		return err
 	}
 	if n, err := io.Copy(archive, p.Snapshot); err != nil || n != m.SnapshotBytes {
-		return fmt.Errorf("expected a snapshot of %d bytes, wrote %d: %w", m.SnapshotBytes, n, errors.Join(err, io.ErrUnexpectedEOF))
+		return fmt.Errorf("expected a snapshot of %d bytes, wrote %d: %w",
+			m.SnapshotBytes, n, errors.Join(err, io.ErrUnexpectedEOF))
 	}
 	return archive.Close()
 }

@@ -90,9 +90,11 @@ func (h *Holder) Refusal() error {
 		return nil
 	}
 	if h.Holds() != nil {
-		return fmt.Errorf("this node has both the recovery key (%s) and a backup (%s): anyone who steals the board can decrypt the backup", h.opts.RecoveryKey, h.Path())
+		return fmt.Errorf("this node has both the recovery key (%s) and a backup (%s): "+
+			"anyone who steals the board can decrypt the backup", h.opts.RecoveryKey, h.Path())
 	}
-	return fmt.Errorf("this node has the recovery key (%s), so it stores no backup: anyone who stole the board could decrypt it", h.opts.RecoveryKey)
+	return fmt.Errorf("this node has the recovery key (%s), so it stores no backup: "+
+		"anyone who stole the board could decrypt it", h.opts.RecoveryKey)
 }
 
 // Ask schedules a fetch of the latest backup.
@@ -113,7 +115,8 @@ func (h *Holder) Run(ctx context.Context) error {
 		case err == nil:
 			h.opts.Changed()
 			have := h.Holds()
-			h.opts.Logger.Info("stored a cluster backup", "path", h.Path(), "revision", have.Revision, "bytes", have.Bytes)
+			h.opts.Logger.Info("stored a cluster backup",
+				"path", h.Path(), "revision", have.Revision, "bytes", have.Bytes)
 		case ctx.Err() == nil:
 			h.opts.Logger.Info("cannot fetch the backup; the master will retry", "error", err)
 		}
@@ -132,8 +135,11 @@ func (h *Holder) findKept() {
 		h.keep(info)
 		h.opts.Changed()
 	case errors.Is(err, fs.ErrNotExist):
-	case errors.Is(err, clusterbackup.ErrDamaged), errors.Is(err, clusterbackup.ErrNotBundle), errors.Is(err, clusterbackup.ErrOtherCluster):
-		h.opts.Logger.Warn("removing unusable backup", "path", h.Path(), "error", err, "removed", os.Remove(h.Path()) == nil)
+	case errors.Is(err, clusterbackup.ErrDamaged),
+		errors.Is(err, clusterbackup.ErrNotBundle),
+		errors.Is(err, clusterbackup.ErrOtherCluster):
+		removed := os.Remove(h.Path()) == nil
+		h.opts.Logger.Warn("removing unusable backup", "path", h.Path(), "error", err, "removed", removed)
 	default:
 		h.opts.Logger.Warn("cannot read the stored backup", "path", h.Path(), "error", err)
 	}
@@ -159,7 +165,8 @@ func (h *Holder) check(path string) (info clusterbackup.Info, err error) {
 		return info, err
 	}
 	if info.Fingerprint != h.opts.Fingerprint {
-		return info, fmt.Errorf("%w: the backup is from cluster %s (%s)", clusterbackup.ErrOtherCluster, info.Cluster, info.ClusterID)
+		return info, fmt.Errorf("%w: the backup is from cluster %s (%s)",
+			clusterbackup.ErrOtherCluster, info.Cluster, info.ClusterID)
 	}
 	return info, nil
 }
@@ -250,7 +257,8 @@ func (b *boundedFile) Write(p []byte) (int, error) {
 	case size > maxHeld:
 		return 0, fmt.Errorf("backup is too large: the limit is %d MiB", maxHeld>>20)
 	case free < heldReserve+more:
-		return 0, fmt.Errorf("the disk has %d MiB free, the backup needs %d KiB more, and %d MiB must stay free: %w", free>>20, more>>10, heldReserve>>20, unix.ENOSPC)
+		return 0, fmt.Errorf("the disk has %d MiB free, the backup needs %d KiB more, "+
+			"and %d MiB must stay free: %w", free>>20, more>>10, heldReserve>>20, unix.ENOSPC)
 	}
 	n, err := b.f.Write(p)
 	b.n += int64(n)

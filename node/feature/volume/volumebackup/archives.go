@@ -119,7 +119,12 @@ func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 // OpenCluster opens the newest backup of key's cluster on a target, or the newest that was made by at. It needs no
 // cluster. The signature is not checked, because only a genuine backup contains the private key of the CA that the
 // recovery key names.
-func OpenCluster(ctx context.Context, c target.Config, key clusterbackup.Key, at time.Time) (_ io.ReadCloser, err error) {
+func OpenCluster(
+	ctx context.Context,
+	c target.Config,
+	key clusterbackup.Key,
+	at time.Time,
+) (_ io.ReadCloser, err error) {
 	t, err := target.Open(ctx, c)
 	if err != nil {
 		return nil, Explain(err, "cannot open the backup target")
@@ -131,7 +136,8 @@ func OpenCluster(ctx context.Context, c target.Config, key clusterbackup.Key, at
 	what := fmt.Sprintf("cluster %s (%s)", key.Cluster, key.ClusterID)
 	if err == nil && len(list) == 0 {
 		err = api.NotFoundf("the target has no backup of %s", what).
-			WithHint("use the path that contains the directory %s, as given to `piccolo backup target add`, and check that the recovery key is this cluster's", st.root)
+			WithHint("use the path that contains the directory %s, as given to `piccolo backup target add`, "+
+				"and check that the recovery key is this cluster's", st.root)
 	} else if err == nil {
 		a, err = choose(list, at, what)
 	}

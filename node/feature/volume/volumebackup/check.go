@@ -21,8 +21,8 @@ func Pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 	return cmp.Or(<-results, <-results)
 }
 
-// Checked returns a function like write that also fails if check rejects its output. The leader cannot decrypt a backup,
-// so this is its only chance to see the content.
+// Checked returns a function like write that also fails if check rejects its output. The leader cannot decrypt a
+// backup, so this is its only chance to see the content.
 func Checked(write func(io.Writer) error, check func(io.Reader) error) func(io.Writer) error {
 	return func(out io.Writer) error {
 		return Pipe(func(w io.Writer) error { return write(io.MultiWriter(w, out)) },

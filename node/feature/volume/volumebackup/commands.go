@@ -23,11 +23,14 @@ func Commands() []op.Command {
 		Path: "backup target", Usage: "manage the places that backups are sent to",
 		Examples: []string{"piccolo backup target ls"},
 	}, {
-		Path: "backup target add", Args: "NAME URL", Usage: "add an S3 bucket, an SFTP server or a directory as a backup target",
-		Help: "The bucket or directory must exist, and is tested first. Every target receives the cluster's backup. A volume is " +
-			"backed up once its Compose file says `x-piccolo: {backup: NAME}`. For SFTP, the credentials file contains a private " +
-			"key or a password. For S3, it has the lines aws_access_key_id=… and aws_secret_access_key=…, or is the CSV or " +
-			"JSON file from AWS. AWS_PROFILE selects one of several profiles.",
+		Path:  "backup target add",
+		Args:  "NAME URL",
+		Usage: "add an S3 bucket, an SFTP server or a directory as a backup target",
+		Help: "The bucket or directory must exist, and is tested first. Every target receives the cluster's backup. " +
+			"A volume is backed up once its Compose file says `x-piccolo: {backup: NAME}`. " +
+			"For SFTP, the credentials file contains a private key or a password. " +
+			"For S3, it has the lines aws_access_key_id=… and aws_secret_access_key=…, " +
+			"or is the CSV or JSON file from AWS. AWS_PROFILE selects one of several profiles.",
 		Examples: []string{
 			"piccolo backup target add nas sftp://backup@nas/srv/piccolo --credentials id_ed25519",
 			"piccolo backup target add cloud s3://backups/piccolo --endpoint https://s3.example.com --credentials s3.keys",
@@ -36,9 +39,7 @@ func Commands() []op.Command {
 		Action: op.Custom(runAdd),
 	}, {
 		Path: "backup target ls", Usage: "list the backup targets",
-		Action: op.Table(ListTargets, "No backup targets found.", []string{"NAME", "URL", "ON", "HOST KEY"}, func(t Target) []any {
-			return []any{t.Name, t.URL, t.Node + t.Endpoint, t.HostKey}
-		}),
+		Action: op.Table(ListTargets, "No backup targets found.", []string{"NAME", "URL", "ON", "HOST KEY"}, targetRow),
 	}, {
 		Path: "backup target rm", Args: "NAME", Usage: "remove a backup target, and keep the backups on it",
 		Examples: []string{"piccolo backup target rm nas"},
@@ -47,7 +48,8 @@ func Commands() []op.Command {
 		}),
 	}, {
 		Path: "backup now", Args: "[VOLUME]", Usage: "back up volumes and the cluster to their targets now",
-		Help:     "VOLUME is APP/VOLUME, an app, or `cluster`. The default is everything. Unchanged data is uploaded too.",
+		Help: "VOLUME is APP/VOLUME, an app, or `cluster`. The default is everything. " +
+			"Unchanged data is uploaded too.",
 		Examples: []string{"piccolo backup now", "piccolo backup now shop/pgdata"},
 		Action:   op.Table(Now, "", statusColumns(), statusRow),
 	}, {
@@ -57,17 +59,24 @@ func Commands() []op.Command {
 		Path: "backup archives", Args: "VOLUME", Usage: "list the backups of a volume or of the cluster on a target",
 		Help:     "VOLUME is APP/VOLUME or `cluster`. The list includes the backups of deleted volumes of that name.",
 		Examples: []string{"piccolo backup archives shop/pgdata", "piccolo backup archives cluster --from nas"},
-		Action: op.Table(ListArchives, "No backups found.", []string{"TIME", "CREATED", "SIZE", "FILE", "NOTE"}, func(a Archive) []any {
-			var notes []string
-			if a.Deleted {
-				notes = append(notes, "deleted volume")
-			}
-			if a.OldKeys != "" {
-				notes = append(notes, "old keys, in "+a.OldKeys)
-			}
-			return []any{a.Time.Local().Format(time.DateTime), a.Time, op.Bytes(a.Bytes), a.Name, strings.Join(notes, "; ")}
-		}),
+		Action: op.Table(ListArchives, "No backups found.",
+			[]string{"TIME", "CREATED", "SIZE", "FILE", "NOTE"}, archiveRow),
 	}, pruneCommand()}
+}
+
+func targetRow(t Target) []any {
+	return []any{t.Name, t.URL, t.Node + t.Endpoint, t.HostKey}
+}
+
+func archiveRow(a Archive) []any {
+	var notes []string
+	if a.Deleted {
+		notes = append(notes, "deleted volume")
+	}
+	if a.OldKeys != "" {
+		notes = append(notes, "old keys, in "+a.OldKeys)
+	}
+	return []any{a.Time.Local().Format(time.DateTime), a.Time, op.Bytes(a.Bytes), a.Name, strings.Join(notes, "; ")}
 }
 
 func runStatus(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
@@ -75,7 +84,11 @@ func runStatus(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
 	if err != nil {
 		return op.Output{}, err
 	}
-	out := op.Output{Value: list, Text: "No backups are scheduled. To begin, run `piccolo backup target add`.", Columns: statusColumns()}
+	out := op.Output{
+		Value:   list,
+		Text:    "No backups are scheduled. To begin, run `piccolo backup target add`.",
+		Columns: statusColumns(),
+	}
 	for _, s := range list {
 		out.Rows = append(out.Rows, statusRow(s))
 	}
@@ -155,8 +168,10 @@ func (a Access) Config(url string, stdin io.Reader) (target.Config, error) {
 			return c, api.Invalidf("the credentials file is a public key").
 				WithHint("use the private key, which has the same name without .pub")
 		}
-		if c.Password = strings.TrimRight(text, "\r\n"); strings.Contains(c.Password, "\n") {
-			return c, api.Invalidf("the credentials file is neither a private key in OpenSSH format nor a password on one line").
+		c.Password = strings.TrimRight(text, "\r\n")
+		if strings.Contains(c.Password, "\n") {
+			return c, api.Invalidf("the credentials file is neither a private key in OpenSSH format " +
+				"nor a password on one line").
 				WithHint("use the whole key file, which starts with -----BEGIN")
 		}
 	}
@@ -176,8 +191,16 @@ func runAdd(ctx context.Context, c op.Doer, f addFlags) (op.Output, error) {
 	if err != nil {
 		return op.Output{}, err
 	}
-	t, err := AddTarget.Call(ctx, c, TargetRequest{Name: f.Name, Config: config, Node: f.Node, HostKey: f.HostKey, Replace: f.Replace})
-	page := []string{fmt.Sprintf("Backup target %s added. To back up a volume, give it `x-piccolo: {backup: %[1]s}`.", t.Name)}
+	t, err := AddTarget.Call(ctx, c, TargetRequest{
+		Name:    f.Name,
+		Config:  config,
+		Node:    f.Node,
+		HostKey: f.HostKey,
+		Replace: f.Replace,
+	})
+	page := []string{
+		fmt.Sprintf("Backup target %s added. To back up a volume, give it `x-piccolo: {backup: %[1]s}`.", t.Name),
+	}
 	if t.HostKey != "" {
 		page = append(page, "Only this host key will be accepted from the server: "+t.HostKey)
 	}
@@ -193,10 +216,13 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 	if t, err := time.Parse(time.RFC3339, text); err == nil || text == "" {
 		return t, nil
 	}
-	for _, full := range []string{text, text + ":00", text + " 23:59:59", now.Format("2006-01-02 ") + text, now.Format("2006-01-02 ") + text + ":00"} {
-		if t, err := time.ParseInLocation(time.DateTime, strings.Replace(full, "T", " ", 1), now.Location()); err == nil {
+	today := now.Format("2006-01-02 ")
+	for _, full := range []string{text, text + ":00", text + " 23:59:59", today + text, today + text + ":00"} {
+		full = strings.Replace(full, "T", " ", 1)
+		if t, err := time.ParseInLocation(time.DateTime, full, now.Location()); err == nil {
 			return t, nil
 		}
 	}
-	return time.Time{}, api.Invalidf("invalid time %.40q: must be like 14:03:20, 2026-05-17, \"2026-05-17 14:03\" or 2026-05-17T14:03:20Z", text)
+	return time.Time{}, api.Invalidf("invalid time %.40q: "+
+		"must be like 14:03:20, 2026-05-17, \"2026-05-17 14:03\" or 2026-05-17T14:03:20Z", text)
 }

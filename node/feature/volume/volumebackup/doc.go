@@ -14,9 +14,9 @@
 // Each object has a signed Manifest with the suffix .json, which is written last. The number orders the backups; the
 // time is only a label, because clocks jump.
 //
-// Backups are found by a volume's name, among the archives and on all disks of its app, and grouped into a Span for each
-// volume that has had that name. The identity of a plain volume is the time at which its directory was created, which
-// transfers pass on. That of a protected one is its directory on its disk.
+// Backups are found by a volume's name, among the archives and on all disks of its app, and grouped into a Span for
+// each volume that has had that name. The identity of a plain volume is the time at which its directory was created,
+// which transfers pass on. That of a protected one is its directory on its disk.
 //
 // The targets are the only stored records. A new leader learns from each target what is due, and then keeps the
 // schedule in memory on the monotonic clock.

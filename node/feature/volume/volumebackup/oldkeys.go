@@ -51,8 +51,8 @@ func (s *Service) former(ctx context.Context, st *Store) (list []*Store, _ error
 	return list, err
 }
 
-// openFor is like Open, for reading the backups that key decrypts. A key of a former CA requires trustOld, because anyone who
-// has that CA's key can forge its backups.
+// openFor is like Open, for reading the backups that key decrypts. A key of a former CA requires trustOld, because
+// anyone who has that CA's key can forge its backups.
 func (s *Service) openFor(ctx context.Context, name string, key clusterbackup.Key, trustOld bool) (*Store, error) {
 	r, err := s.oldCAs.Read(ctx, key.Fingerprint)
 	switch {
@@ -61,8 +61,10 @@ func (s *Service) openFor(ctx context.Context, name string, key clusterbackup.Ke
 	case err != nil:
 		return nil, err
 	case !trustOld:
-		return nil, api.Invalidf("this recovery key is from before the cluster got new keys, and anyone with the old keys can forge its backups").
-			WithHint("use the new recovery key; for an older backup, run `piccolo volume restore` with --trust-old-keys")
+		return nil, api.Invalidf("this recovery key is from before the cluster got new keys, " +
+			"and anyone with the old keys can forge its backups").
+			WithHint("use the new recovery key; " +
+				"for an older backup, run `piccolo volume restore` with --trust-old-keys")
 	}
 	ca, err := x509.ParseCertificate(r.Value)
 	if err != nil {

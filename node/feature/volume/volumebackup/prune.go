@@ -28,8 +28,13 @@ type PruneRequest struct {
 
 // Prune applies a volume's present retention to the backups that were made with a longer one.
 var Prune = op.Op[PruneRequest, Pruned]{
-	ID: "pruneBackups", Route: "POST /api/v1/backups/prunes", Summary: "apply a shortened retention to existing backups",
-	Needs: auth.BackupsWrite, ServedBy: op.Leader, Flags: op.Long, Repeatable: op.Always[PruneRequest],
+	ID:         "pruneBackups",
+	Route:      "POST /api/v1/backups/prunes",
+	Summary:    "apply a shortened retention to existing backups",
+	Needs:      auth.BackupsWrite,
+	ServedBy:   op.Leader,
+	Flags:      op.Long,
+	Repeatable: op.Always[PruneRequest],
 	Audit: func(r PruneRequest) (string, string) {
 		if r.Deleted {
 			return "prune backups, also of deleted volumes", r.Name
@@ -135,7 +140,8 @@ func (s *Service) series(ctx context.Context, st *Store, t task) (*Series, Listi
 		s.h.Event(workload.Event{
 			Kind: "BackupKeepShortened", App: t.data.App,
 			Message: fmt.Sprintf("app %s: the shorter `keep` of volume %s applies only to new backups; "+
-				"an administrator can apply it to the existing ones with `piccolo backup prune %s`", t.data.App, t.data.Name, t.name),
+				"an administrator can apply it to the existing ones with `piccolo backup prune %s`",
+				t.data.App, t.data.Name, t.name),
 		})
 	}
 	return r, l, err
@@ -149,19 +155,22 @@ type pruneFlags struct {
 func pruneCommand() op.Command {
 	return op.Command{
 		Path: "backup prune", Args: "VOLUME", Usage: "apply a shortened `keep` to a volume's existing backups",
-		Help: "A backup is kept for as long as `keep` said when it was made. This command applies the present `keep` instead. " +
+		Help: "A backup is kept for as long as `keep` said when it was made. " +
+			"This command applies the present `keep` instead. " +
 			"The last backup of a volume that was deleted and created again never expires: --deleted deletes it.",
 		Examples: []string{"piccolo backup prune shop/pgdata", "piccolo backup prune shop/pgdata --deleted"},
 		Action: op.Custom(func(ctx context.Context, c op.Doer, f pruneFlags) (op.Output, error) {
 			question := "Delete the backups of " + f.Name + " that are older than its present `keep`"
 			if f.Deleted {
-				question += ", and those of deleted volumes of that name, including the other volumes on their deleted disks"
+				question += ", and those of deleted volumes of that name, " +
+					"including the other volumes on their deleted disks"
 			}
 			if err := op.TerminalOf(ctx).Confirm(question + "?"); err != nil {
 				return op.Output{}, err
 			}
 			done, err := Prune.Call(ctx, c, f.PruneRequest)
-			return op.Output{Value: done, Text: fmt.Sprintf("Backups of %s pruned: %d deleted.", f.Name, done.Deleted)}, err
+			text := fmt.Sprintf("Backups of %s pruned: %d deleted.", f.Name, done.Deleted)
+			return op.Output{Value: done, Text: text}, err
 		}),
 	}
 }

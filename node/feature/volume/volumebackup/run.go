@@ -166,7 +166,8 @@ func (s *Service) examine(ctx context.Context, u *upload) error {
 
 func (u *upload) measure(ctx context.Context) (transfer.Usage, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, measureTimeout,
-		api.Unavailablef("its node did not list its files within %s", measureTimeout).WithHint("check their disk or mount"))
+		api.Unavailablef("its node did not list its files within %s", measureTimeout).
+			WithHint("check their disk or mount"))
 	defer cancel()
 	return u.node.Stat(ctx, u.place)
 }
@@ -189,7 +190,8 @@ func (s *Service) locate(ctx context.Context, d workload.Data, node string) erro
 	return lock.Set(node, d)
 }
 
-// unchanged reports whether the newest archive has the data's current state, is complete and opens with the current key.
+// unchanged reports whether the newest archive has the data's current state, is complete and opens with the current
+// key.
 func (u *upload) unchanged(ctx context.Context, st *Store, now time.Time) bool {
 	if len(u.list) == 0 {
 		return false
@@ -289,7 +291,8 @@ func (s *Service) putVolume(ctx context.Context, st *Store, u *upload) (Manifest
 		if err != nil {
 			return err
 		}
-		if err := u.node.ExportWithRecord(ctx, u.place, op.Counting(ctx, "backing up "+u.name+" to "+u.To, size, z)); err != nil {
+		counted := op.Counting(ctx, "backing up "+u.name+" to "+u.To, size, z)
+		if err := u.node.ExportWithRecord(ctx, u.place, counted); err != nil {
 			return err
 		}
 		return z.Close()
@@ -299,7 +302,8 @@ func (s *Service) putVolume(ctx context.Context, st *Store, u *upload) (Manifest
 	}
 	// GNU tar reports only a file that changes while it is read, not a database that changes before its log is read.
 	if !u.Stop {
-		if after, _ := u.measure(ctx); after.Fingerprint != u.fingerprint { // after an error, a change cannot be ruled out
+		// An error counts as a change, because one cannot be ruled out.
+		if after, _ := u.measure(ctx); after.Fingerprint != u.fingerprint {
 			u.meta[metaChanged] = "true"
 		}
 	}

@@ -384,7 +384,8 @@ func (s *Service) inspect(ctx context.Context, t task) {
 	if series.unfinished {
 		s.h.Event(workload.Event{
 			Kind: "BackupInterrupted", App: t.data.App,
-			Message: fmt.Sprintf("app %s: the last backup of volume %s to %s was not finished, and is repeated", t.data.App, t.data.Name, t.To),
+			Message: fmt.Sprintf("app %s: the last backup of volume %s to %s was not finished, and is repeated",
+				t.data.App, t.data.Name, t.To),
 		})
 	}
 	s.h.Changed()

@@ -76,8 +76,10 @@ func (r *Series) load(ctx context.Context, st *Store, l Listing) error {
 			m, err = st.Manifest(ctx, r.state(keepName))
 		}
 	}
-	if r.damaged = errors.Is(err, ErrDamaged); r.damaged {
-		r.Err = api.Conflictf("the backup is stored, but older ones do not expire, because %s is damaged", r.state(keepName+manifestSuffix)).
+	r.damaged = errors.Is(err, ErrDamaged)
+	if r.damaged {
+		file := r.state(keepName + manifestSuffix)
+		r.Err = api.Conflictf("the backup is stored, but older ones do not expire, because %s is damaged", file).
 			WithHint("run `piccolo backup prune` on the volume to apply its present `keep`")
 		return nil
 	} else if err != nil {
@@ -91,7 +93,8 @@ func (r *Series) load(ctx context.Context, st *Store, l Listing) error {
 		return nil
 	}
 	if !slices.ContainsFunc(l.Complete, func(o target.Object) bool { return numberOf(o) <= r.through }) {
-		r.earlier, r.through = 0, 0
+		r.earlier = 0
+		r.through = 0
 	}
 	if before > r.Keep {
 		for _, o := range l.Complete {

@@ -38,7 +38,12 @@ type Service struct {
 func Serve(h *feature.Host, places *place.Service, disks ...records.Input) *Service {
 	s := &Service{h: h, places: places, plain: newLane(), protected: newLane()}
 	s.targets = feature.Open[record](h, records.Kind{
-		Prefix: "backup-targets", Tag: "backup-target", Noun: "backup target", List: "piccolo backup target ls", Format: 2, Limit: maxTargets,
+		Prefix:    "backup-targets",
+		Tag:       "backup-target",
+		Noun:      "backup target",
+		List:      "piccolo backup target ls",
+		Format:    2,
+		Limit:     maxTargets,
 		Unplanned: true,
 	})
 	s.oldCAs = feature.OpenDirect[[]byte](h, oldCAs)
@@ -49,7 +54,11 @@ func Serve(h *feature.Host, places *place.Service, disks ...records.Input) *Serv
 	op.Handle(h.Router, ListArchives, s.listArchives)
 	op.Handle(h.Router, Now, s.now)
 	op.Handle(h.Router, Prune, s.prune)
-	for l, on := range map[*lane]master.Change{s.plain: master.NodesChanged | master.ReportsChanged | master.PlansChanged, s.protected: 0} {
+	triggers := map[*lane]master.Change{
+		s.plain:     master.NodesChanged | master.ReportsChanged | master.PlansChanged,
+		s.protected: 0,
+	}
+	for l, on := range triggers {
 		step := func(ctx context.Context, _ records.Writer) time.Duration { return s.step(ctx, l) }
 		h.Reconcile(step, on|master.AppsChanged, append(disks, s.targets, places)...)
 	}
@@ -68,11 +77,13 @@ func (s *Service) admit(app workload.App) error {
 		}
 		if !s.targets.Has(to) {
 			return api.Invalidf("%s/%s: backup target %q not found", d.App, d.Name, to).
-				WithHint("run `piccolo backup target ls` to list the targets, or `piccolo backup target add` to add one")
+				WithHint("run `piccolo backup target ls` to list the targets, " +
+					"or `piccolo backup target add` to add one")
 		}
 		for _, name := range d.Services {
 			if svc := app.Service(name); svc.Mode == workload.ModeGlobal || svc.Replicas > 1 {
-				return api.Invalidf("%s/%s: cannot back up the data of service %s, because each of its instances has its own", d.App, d.Name, name).
+				return api.Invalidf("%s/%s: cannot back up the data of service %s, "+
+					"because each of its instances has its own", d.App, d.Name, name).
 					WithHint("run one instance, or remove `backup`")
 			}
 		}
@@ -101,7 +112,8 @@ type Status struct {
 // RestoreHint explains how to restore the newest backup. It returns "" if there is none.
 func (s Status) RestoreHint() string {
 	if at := cmp.Or(s.Archive.Time, s.Last); !at.IsZero() {
-		return fmt.Sprintf("restore the backup of %s with %s", at.UTC().Format("2006-01-02 15:04 MST"), restoreCommand(s.Name))
+		when := at.UTC().Format("2006-01-02 15:04 MST")
+		return fmt.Sprintf("restore the backup of %s with %s", when, restoreCommand(s.Name))
 	}
 	return ""
 }
@@ -152,7 +164,8 @@ var ListStatus = op.Op[op.None, []Status]{
 	Needs: auth.BackupsRead, On: op.Filtered[op.None], ServedBy: op.Leader,
 }
 
-// ListArchives lists the backups of the cluster on a target, or those of all volumes that have had a name, oldest first.
+// ListArchives lists the backups of the cluster on a target, or those of all volumes that have had a name, oldest
+// first.
 var ListArchives = op.Op[ArchivesRequest, []Archive]{
 	ID: "listBackupArchives", Route: "GET /api/v1/backups/archives", Summary: "list the backups on a target",
 	Needs: auth.BackupsRead, On: func(r ArchivesRequest) auth.Resource { return auth.OfApp(r.App()) }, Flags: op.Long,
@@ -160,10 +173,15 @@ var ListArchives = op.Op[ArchivesRequest, []Archive]{
 
 // Now backs up the selected data, even if it is unchanged. Without a name it backs up everything.
 var Now = op.Op[Selection, []Status]{
-	ID: "runBackups", Route: "POST /api/v1/backups/runs", Summary: "back up now",
-	Needs: auth.NewAction("backups:run", auth.RoleOperator), On: func(s Selection) auth.Resource { return auth.OfApp(s.App()) },
-	ServedBy: op.Leader, Flags: op.Long, Repeatable: op.Always[Selection],
-	Audit: func(s Selection) (string, string) { return "back up", cmp.Or(s.Name, "all") },
+	ID:         "runBackups",
+	Route:      "POST /api/v1/backups/runs",
+	Summary:    "back up now",
+	Needs:      auth.NewAction("backups:run", auth.RoleOperator),
+	On:         func(s Selection) auth.Resource { return auth.OfApp(s.App()) },
+	ServedBy:   op.Leader,
+	Flags:      op.Long,
+	Repeatable: op.Always[Selection],
+	Audit:      func(s Selection) (string, string) { return "back up", cmp.Or(s.Name, "all") },
 }
 
 func (s *Service) listStatus(_ context.Context, p auth.Principal, _ op.None) ([]Status, error) {
@@ -203,7 +221,8 @@ func (s *Service) now(ctx context.Context, _ auth.Principal, r Selection) ([]Sta
 	all := s.tasks()
 	if len(all) == 0 {
 		return nil, api.NotFoundf("the cluster has no backup target").
-			WithHint("add one with `piccolo backup target add`, or save the cluster's state with `piccolo backup save FILE`")
+			WithHint("add one with `piccolo backup target add`, " +
+				"or save the cluster's state with `piccolo backup save FILE`")
 	}
 	var done []task
 	var failures []error

@@ -48,8 +48,8 @@ type Source struct {
 	Needs transfer.Space
 }
 
-// Find returns the backup of d that w selects. For an archive, it checks the signature and the key. The caller must close
-// the result.
+// Find returns the backup of d that w selects. For an archive, it checks the signature and the key. The caller must
+// close the result.
 func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Source, err error) {
 	t := taskOf(d)
 	if t.To = cmp.Or(w.From, t.To); t.To == "" {

@@ -13,7 +13,8 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// Span is consecutive backups of one volume. A name has several spans if its volume was created again, or gained or lost copies.
+// Span is consecutive backups of one volume. A name has several spans if its volume was created again, or gained or
+// lost copies.
 type Span struct {
 	// Dir is the directory on the target. Disk is the ID of the disk, for the backups of a protected volume.
 	Dir, Disk string
@@ -49,7 +50,8 @@ func (sp Span) of(created int64) bool {
 	return time.Unix(0, created).Before(sp.End.Add(time.Second))
 }
 
-// split divides the archives of a plain volume into spans. It reads one manifest per span, and all that have no identity.
+// split divides the archives of a plain volume into spans. It reads one manifest per span, and all that have no
+// identity.
 func (s *Store) split(ctx context.Context, dir string, list []Archive) (spans []Span, _ error) {
 	add := func(sp Span, first int) {
 		sp.Dir = dir
@@ -100,7 +102,13 @@ func identify(meta map[string]string, spans []Span, created int64, next int) {
 }
 
 // expiredOf is like Series.expired, but keeps the last archive of each volume that has had the name.
-func (s *Store) expiredOf(ctx context.Context, r *Series, list []Archive, now time.Time, every time.Duration) ([]string, error) {
+func (s *Store) expiredOf(
+	ctx context.Context,
+	r *Series,
+	list []Archive,
+	now time.Time,
+	every time.Duration,
+) ([]string, error) {
 	old := r.expired(list, now, every)
 	if len(old) == 0 || r.Dir == clusterDir {
 		return old, nil
@@ -263,7 +271,8 @@ func (c catalog) choose(w Wanted, what string) (Span, Archive, error) {
 	}
 	switch {
 	case found.oldKeys != "":
-		return found, archive, api.NotFoundf("the target has such a backup of %s only from before the cluster got new keys, in %s", what, found.oldKeys).
+		return found, archive, api.NotFoundf("the target has such a backup of %s "+
+			"only from before the cluster got new keys, in %s", what, found.oldKeys).
 			WithHint("use the recovery key of that time, and --trust-old-keys")
 	case archive.Name != "":
 		return found, archive, nil
@@ -296,8 +305,10 @@ func (c catalog) ambiguous(what string) error {
 		} else if !newest.Present {
 			flags = "--at " + stamp(sp.last().Time)
 		}
-		return api.Conflictf("the volume was created again, and the target also has the deleted one, up to %s", stamp(sp.last().Time)).
-			WithHint("restore %s with %s for that one, or with --at %s for the new one", what, flags, stamp(newest.last().Time))
+		return api.Conflictf("the volume was created again, "+
+			"and the target also has the deleted one, up to %s", stamp(sp.last().Time)).
+			WithHint("restore %s with %s for that one, or with --at %s for the new one",
+				what, flags, stamp(newest.last().Time))
 	}
 	return nil
 }

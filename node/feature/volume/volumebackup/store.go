@@ -76,12 +76,22 @@ func (s *Store) Recipient() string { return s.recipient }
 
 // Put encrypts and stores what write produces. The object is listed only if Put succeeds. meta is read after write has
 // returned, so write may add to it.
-func (s *Store) Put(ctx context.Context, name string, meta map[string]string, write func(io.Writer) error) (Manifest, error) {
+func (s *Store) Put(
+	ctx context.Context,
+	name string,
+	meta map[string]string,
+	write func(io.Writer) error,
+) (Manifest, error) {
 	return s.putSealed(ctx, name, meta, s.sealed(write))
 }
 
 // PutVerified is like Put, but the object is listed only after it has been read back.
-func (s *Store) PutVerified(ctx context.Context, name string, meta map[string]string, write func(io.Writer) error) error {
+func (s *Store) PutVerified(
+	ctx context.Context,
+	name string,
+	meta map[string]string,
+	write func(io.Writer) error,
+) error {
 	m, err := s.upload(ctx, name, meta, s.sealed(write))
 	if err != nil {
 		return err
@@ -113,7 +123,12 @@ func (s *Store) sealed(write func(io.Writer) error) func(io.Writer) error {
 }
 
 // putSealed is like Put for data that is already encrypted.
-func (s *Store) putSealed(ctx context.Context, name string, meta map[string]string, write func(io.Writer) error) (Manifest, error) {
+func (s *Store) putSealed(
+	ctx context.Context,
+	name string,
+	meta map[string]string,
+	write func(io.Writer) error,
+) (Manifest, error) {
 	m, err := s.upload(ctx, name, meta, write)
 	if err == nil {
 		err = s.putManifest(ctx, m)
@@ -122,7 +137,12 @@ func (s *Store) putSealed(ctx context.Context, name string, meta map[string]stri
 }
 
 // upload stores an object without its manifest.
-func (s *Store) upload(ctx context.Context, name string, meta map[string]string, write func(io.Writer) error) (Manifest, error) {
+func (s *Store) upload(
+	ctx context.Context,
+	name string,
+	meta map[string]string,
+	write func(io.Writer) error,
+) (Manifest, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	r, w := io.Pipe()
@@ -184,7 +204,9 @@ func (s *Store) List(ctx context.Context, dir string) (l Listing, err error) {
 			l.Partial = append(l.Partial, o)
 		}
 	}
-	lean.SortFunc(l.Complete, func(a, b target.Object) int { return strings.Compare(path.Base(a.Name), path.Base(b.Name)) })
+	lean.SortFunc(l.Complete, func(a, b target.Object) int {
+		return strings.Compare(path.Base(a.Name), path.Base(b.Name))
+	})
 	return l, nil
 }
 
@@ -204,15 +226,16 @@ func (s *Store) Manifest(ctx context.Context, name string) (m Manifest, err erro
 		return Manifest{}, fmt.Errorf("%s: %w: cannot parse its manifest", name, ErrDamaged)
 	}
 	// Backups outlive certificates, so the validity period is not checked.
-	signer, err := pki.VerifyNode(cmp.Or(s.oldCA, s.identity.CA()), file.Certificate, purpose, file.Manifest, file.Signature)
+	ca := cmp.Or(s.oldCA, s.identity.CA())
+	signer, err := pki.VerifyNode(ca, file.Certificate, purpose, file.Manifest, file.Signature)
 	if err != nil || signer.Role != topology.RoleMaster || m.Name != name {
 		return Manifest{}, fmt.Errorf("%s: %w: no master of this cluster signed it under this name", name, ErrDamaged)
 	}
 	return m, nil
 }
 
-// Meta returns the metadata of an object, or nil if its manifest is damaged or unreadable, so that one bad file does not
-// block the others. It fails only if the target does not respond.
+// Meta returns the metadata of an object, or nil if its manifest is damaged or unreadable, so that one bad file does
+// not block the others. It fails only if the target does not respond.
 func (s *Store) Meta(ctx context.Context, name string) (map[string]string, error) {
 	m, err := s.Manifest(ctx, name)
 	if err != nil && !errors.Is(err, ErrDamaged) {
@@ -257,7 +280,8 @@ func (m Manifest) Opens(key clusterbackup.Key) error {
 	if m.Recipient == key.Recipient() {
 		return nil
 	}
-	return api.Invalidf("%w: %s is encrypted to public key %s, not %s", clusterbackup.ErrWrongKey, m.Name, m.Recipient, key.Recipient()).
+	return api.Invalidf("%w: %s is encrypted to public key %s, not %s",
+		clusterbackup.ErrWrongKey, m.Name, m.Recipient, key.Recipient()).
 		WithHint("try an older or newer recovery key of the cluster")
 }
 

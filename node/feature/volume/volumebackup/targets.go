@@ -64,7 +64,8 @@ var ListTargets = op.Op[op.None, []Target]{
 	Needs: auth.BackupsRead, On: op.Filtered[op.None],
 }
 
-// AddTarget checks that a target stores, returns and deletes a file, and then adds it. The credentials are never returned.
+// AddTarget checks that a target stores, returns and deletes a file, and then adds it. The credentials are never
+// returned.
 var AddTarget = op.Op[TargetRequest, Target]{
 	ID: "addBackupTarget", Route: "PUT /api/v1/backups/targets/{name}", Summary: "add a backup target",
 	Needs: auth.BackupsWrite, ServedBy: op.Leader, Flags: op.Long,
@@ -94,7 +95,8 @@ func (s *Service) addTarget(ctx context.Context, _ auth.Principal, req TargetReq
 		return Target{}, err
 	}
 	if len(c.URL+c.Endpoint+c.Region+c.AccessKey+c.SecretKey+c.Password+c.PrivateKey+c.HostKey) > maxConfig {
-		return Target{}, api.Invalidf("the target's address and credentials are too long: the limit is %d bytes", maxConfig)
+		return Target{}, api.Invalidf("the target's address and credentials are too long: "+
+			"the limit is %d bytes", maxConfig)
 	}
 	if err := c.Validate(); err != nil {
 		return Target{}, err
@@ -152,7 +154,8 @@ func PinHostKey(ctx context.Context, c *target.Config, want string) (fingerprint
 		return "", api.Invalidf("cannot get the server's host key: %w", err)
 	case line == "":
 		return "", api.Conflictf("the server's host key is %s, not the expected one", strings.Join(seen, " or ")).
-			WithHint("compare it with `ssh-keygen -l -f` of the keys in the server's /etc/ssh, and accept it with --host-key")
+			WithHint("compare it with `ssh-keygen -l -f` of the keys in the server's /etc/ssh, " +
+				"and accept it with --host-key")
 	}
 	c.HostKey = line
 	return fingerprint, nil
@@ -226,9 +229,11 @@ func (s *Store) marked(ctx context.Context, root string) (bool, error) {
 
 func (s *Service) removeTarget(ctx context.Context, _ auth.Principal, name string) error {
 	for _, app := range s.h.Apps() {
-		if s.targets.Has(name) && slices.ContainsFunc(app.Data(), func(d workload.Data) bool { return d.Protection.Backup.To == name }) {
+		usesTarget := func(d workload.Data) bool { return d.Protection.Backup.To == name }
+		if s.targets.Has(name) && slices.ContainsFunc(app.Data(), usesTarget) {
 			return api.Conflictf("backup target %s is in use by app %s", name, app.Name).
-				WithHint("remove `backup` from the app's Compose file and deploy it, or change the target with `piccolo backup target add --replace`")
+				WithHint("remove `backup` from the app's Compose file and deploy it, " +
+					"or change the target with `piccolo backup target add --replace`")
 		}
 	}
 	return s.targets.Remove(ctx, name)
