@@ -60,8 +60,8 @@ func zeroFields(v reflect.Value, path string) (out []string) {
 	return out
 }
 
-// TestWithoutAssigned lists the fields that only the masters set. A new one belongs here.
-func TestWithoutAssigned(t *testing.T) {
+// TestWithoutAssignedClearsTheMastersFields lists the fields that only the masters set. A new one belongs here.
+func TestWithoutAssignedClearsTheMastersFields(t *testing.T) {
 	var app workload.App
 	fillAll(reflect.ValueOf(&app).Elem())
 	want := []string{

@@ -7,7 +7,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestDown(t *testing.T) {
+func TestOutageNamesItsCause(t *testing.T) {
 	type instances = []workload.InstanceStatus
 	on := func(board string, state workload.InstanceState, reason string) workload.InstanceStatus {
 		return workload.InstanceStatus{Service: "db", Slot: "1", Node: board, NodeName: board, State: state, Reason: reason}
@@ -54,8 +54,8 @@ func TestDown(t *testing.T) {
 	}
 }
 
-// TestAppIsDown: people see Down if nothing serves, while programs keep the state that they know.
-func TestAppIsDown(t *testing.T) {
+// Users see Down if no service is up, while programs still get the released state.
+func TestAppIsDownWhenAllServicesAre(t *testing.T) {
 	service := func(name string) workload.Service {
 		return workload.Service{Name: name, Mode: workload.ModeReplicated, Replicas: 1}
 	}

@@ -7,8 +7,8 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestWithFiles: each use has the version that the masters hold.
-func TestWithFiles(t *testing.T) {
+// Each use of a secret or config gets the version that the masters store.
+func TestWithFilesSetsStoredVersions(t *testing.T) {
 	app := workload.App{Services: []workload.Service{{Name: "db", Spec: workload.ContainerSpec{
 		Secrets: []workload.SecretUse{{Name: "password"}, {Name: "lost"}}, Configs: []workload.SecretUse{{Name: "conf", Version: "old"}},
 	}}}}

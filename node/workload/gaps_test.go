@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestGaps(t *testing.T) {
+func TestGapsRecordLostRevisions(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var g workload.Gaps
 		var ends []int64
@@ -33,17 +33,17 @@ func TestGaps(t *testing.T) {
 	})
 	for _, g := range []workload.Gaps{"", "-", "x-y", "5", "9-1", ",,", "1-9x", workload.Gaps(strings.Repeat("1-", 9))} {
 		if g.Lost(5) {
-			t.Errorf("%q loses something", g)
+			t.Errorf("gaps %q report a lost revision, want none", g)
 		}
 	}
 	if g := workload.Gaps("").With(9, 9).With(9, 3).With(-1, 5); g != "" {
-		t.Errorf("a gap with nothing in it is %q", g)
+		t.Errorf("an empty gap = %q, want it omitted", g)
 	}
 	first := workload.FirstEpoch().Next("n-a", "restored", time.Now(), 60, 1060)
 	second := first.Next("n-a", "restored again", time.Now(), 1080, 2080)
 	for revision, lost := range map[int64]bool{60: false, 71: true, 1060: false, 1079: false, 1081: true, 2080: false} {
 		if second.Gaps.Lost(revision) != lost {
-			t.Errorf("revision %d after two restores: lost %v", revision, !lost)
+			t.Errorf("revision %d after two restores: lost = %v, want %v", revision, !lost, lost)
 		}
 	}
 }

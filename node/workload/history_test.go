@@ -6,10 +6,9 @@ import (
 	"time"
 )
 
-// TestCorrectTimes: each boot is dated by itself, before and behind the moment at
-// which its clock was set, whether it was behind or ahead; what nothing dates keeps its
-// mark, and a second on a master's way changes nothing.
-func TestCorrectTimes(t *testing.T) {
+// Entries from before and after the clock was set are corrected, whether it was behind or ahead. An entry without a
+// reference time stays untrusted, and a master's timestamp that is a second late changes nothing.
+func TestTimesAreCorrectedPerBoot(t *testing.T) {
 	at := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	in1970 := time.Unix(60, 0).UTC()
 	entries := []Past{
@@ -52,6 +51,6 @@ func TestCorrectTimes(t *testing.T) {
 	untrusted := []Past{{Boot: "c", Up: time.Minute, At: in1970}}
 	CorrectTimes(untrusted, Past{Boot: "c", Up: time.Hour, At: at})
 	if untrusted[0].Trusted {
-		t.Error("dated by a clock that is not trusted")
+		t.Error("the entry became trusted, although the reference clock is not")
 	}
 }

@@ -16,7 +16,7 @@ func appOf(t *testing.T, spec, rest string) (a App) {
 	return a
 }
 
-func TestHostAccess(t *testing.T) {
+func TestHostAccessNamesTheSetting(t *testing.T) {
 	for _, x := range [][3]string{
 		{`"privileged":true`, "", "privileged"},
 		{`"network_mode":"host"`, "", "network_mode: host"},
@@ -48,11 +48,11 @@ func TestHostAccess(t *testing.T) {
 		"security_opt":["no-new-privileges:true"],"sysctls":{"net.core.somaxconn":"1024"},"logging":{"options":{"max-size":"1m"}},
 		"mounts":[{"type":"bind","source":"/etc/localtime","read_only":true},{"type":"volume","source":"v"},{"type":"tmpfs"}]`, `,"volumes":{"v":{}},"networks":{"n":{"internal":true}}`)
 	if got := usual.HostAccess(); got != "" {
-		t.Errorf("an ordinary app: %s", got)
+		t.Errorf("host access of an ordinary app = %s, want none", got)
 	}
 }
 
-// TestEveryFieldIsJudged: whoever adds a field says whether it lets a container out.
+// The author of a new field must decide whether it gives a container access to the host.
 func TestEveryFieldIsJudged(t *testing.T) {
 	for structure, known := range map[reflect.Type]string{
 		reflect.TypeFor[ContainerSpec](): `Privileged NetworkMode PIDMode IPCMode Devices Annotations OOMScoreAdj Ports Mounts CapAdd SecurityOpt Sysctls Logging
@@ -66,13 +66,13 @@ func TestEveryFieldIsJudged(t *testing.T) {
 	} {
 		for f := range structure.Fields() {
 			if !slices.Contains(strings.Fields(known), f.Name) {
-				t.Errorf("%s.%s is new: if it can reach into the board, hostaccess.go must say so", structure.Name(), f.Name)
+				t.Errorf("%s.%s is new: if it gives access to the host, hostaccess.go must report it", structure.Name(), f.Name)
 			}
 		}
 	}
 }
 
-func TestRedacted(t *testing.T) {
+func TestRedactedAppHasNoVariableValues(t *testing.T) {
 	app := appOf(t, `"env":{"PASSWORD":"hunter2"},"command":["--key","hunter2"],"entrypoint":["hunter2"],"health":{"test":["CMD","hunter2"]}`, `,"volumes":{"v":{"driver_opts":{"o":"password=hunter2"}}}`)
 	text, _ := json.Marshal(app.Redacted())
 	if strings.Contains(string(text), "hunter2") || !strings.Contains(string(text), "PASSWORD") || app.Services[0].Spec.Env["PASSWORD"] != "hunter2" {
@@ -86,7 +86,7 @@ func TestOwnSpaceIsNoHostAccess(t *testing.T) {
 	} {
 		i := Instance{App: "shop", Spec: ContainerSpec{Mounts: []Mount{{Type: MountBind, Source: AppsDir + "/" + name}}}}
 		if i.HostAccess() == own {
-			t.Errorf("%s: host access is %t", name, own)
+			t.Errorf("%s: host access = %t, want %t", name, own, !own)
 		}
 	}
 }

@@ -23,15 +23,15 @@ func TestParseImageRef(t *testing.T) {
 		"10.0.0.5:5000/App/x:1@" + d: "10.0.0.5:5000/App/x:1@" + d, "10.0.0.5:5000/app:1@" + d: "piccolo.internal/10.0.0.5_5000/app:1-0123456789ab",
 	} {
 		if got := LocalImage(ref); got != want {
-			t.Errorf("%s is %s here", ref, got)
+			t.Errorf("local name of %s = %s, want %s", ref, got, want)
 		}
 	}
 	if RegistrySecret("10.0.0.5:5000") != "registry-10.0.0.5_5000" || ValidateFileName(RegistrySecret("10.0.0.5:5000")) != nil {
-		t.Error("the secret of a registry has no good name")
+		t.Errorf("secret name = %q, want the valid name registry-10.0.0.5_5000", RegistrySecret("10.0.0.5:5000"))
 	}
 }
 
-func TestPullsWith(t *testing.T) {
+func TestPlanNeedsOnlyItsRegistriesSecrets(t *testing.T) {
 	t.Parallel()
 	p := Plan{Instances: []Instance{{Spec: ContainerSpec{Image: "ghcr.io/x/y:1"}}, {Spec: ContainerSpec{Image: "redis:7"}}}}
 	registries := func(r ImageRef) []string {

@@ -10,9 +10,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestLeftData: what a removed node had is missed until a node comes with it that had none
-// then, and one volume is the end of one loss only.
-func TestLeftData(t *testing.T) {
+// A removed node's volume is missing until it appears on a node that did not have it before. One volume resolves only
+// one loss.
+func TestRemovedNodesDataIsMissingUntilItReturns(t *testing.T) {
 	t.Parallel()
 	on := func(id, name string, has ...string) workload.NodeVolumes {
 		return workload.NodeVolumes{Node: topology.Node{ID: id, Name: name}, Has: has}
@@ -50,16 +50,16 @@ func TestLeftData(t *testing.T) {
 	} {
 		now := workload.StillMissing(left, c.have, never)
 		if diff := cmp.Diff(c.want, missed(now)); diff != "" {
-			t.Errorf("%s: missed are\n%s", c.name, diff)
+			t.Errorf("%s: missing data (-want +got):\n%s", c.name, diff)
 		}
 		if diff := cmp.Diff(missed(now), missed(workload.StillMissing(now, c.have, never))); diff != "" {
-			t.Errorf("%s: a second look says\n%s", c.name, diff)
+			t.Errorf("%s: a second call changed the result (-first +second):\n%s", c.name, diff)
 		}
 	}
 	if d := three.Without("shop", []string{volume}); !d.Empty() {
-		t.Errorf("an app that starts without still misses %+v", d)
+		t.Errorf("missing data after the app starts without it = %+v, want none", d)
 	}
 	if d := three.Without("sho", nil); d.Empty() {
-		t.Error("another app's word counts")
+		t.Error("starting another app without its data cleared this app's record")
 	}
 }

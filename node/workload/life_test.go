@@ -11,8 +11,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestLifePage: docs/dev/instances.md has the table, and docs/reference/apps.md every state.
-func TestLifePage(t *testing.T) {
+// docs/dev/instances.md has the table of transitions, and docs/reference/apps.md lists every state.
+func TestDocsMatchTheLifecycle(t *testing.T) {
 	read := func(page string) string {
 		b, err := os.ReadFile("../../docs/" + page)
 		if err != nil {
@@ -31,9 +31,8 @@ func TestLifePage(t *testing.T) {
 	}
 }
 
-// TestLifeIsLaw: a signal leads from a state to at most one, and what is not listed
-// is refused.
-func TestLifeIsLaw(t *testing.T) {
+// A state has at most one transition for each signal.
+func TestOnlyListedTransitionsAreAllowed(t *testing.T) {
 	listed := map[InstanceState]map[LifeSignal]InstanceState{}
 	var signals []LifeSignal
 	for _, step := range Life() {
@@ -53,14 +52,13 @@ func TestLifeIsLaw(t *testing.T) {
 		from, signal := rapid.SampledFrom(states).Draw(t, "from"), rapid.SampledFrom(signals).Draw(t, "signal")
 		to, err := from.Next(signal)
 		if want, ok := listed[from][signal]; ok && (err != nil || to != want) || !ok && (!errors.Is(err, ErrLife) || to != from) {
-			t.Fatalf("%s by %s: %s, %v", from, signal, to, err)
+			t.Fatalf("%s.Next(%s) = %s, %v, want %q, or ErrLife if that is empty", from, signal, to, err, want)
 		}
 	})
 }
 
-// TestLifeEnds: from every state an instance can be removed, and every state can
-// be reached.
-func TestLifeEnds(t *testing.T) {
+// An instance can be removed from every state, and every state can be reached.
+func TestEveryStateIsReachableAndRemovable(t *testing.T) {
 	reached := []InstanceState{StateNone}
 	for n := 0; n < len(reached); n++ {
 		for _, step := range Life() {

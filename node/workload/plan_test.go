@@ -19,7 +19,7 @@ func plan() Plan {
 	return p
 }
 
-func TestPlanFor(t *testing.T) {
+func TestPlanFollowsNodeAndClusterSettings(t *testing.T) {
 	config := topology.DefaultConfig()
 	n := topology.Node{ID: "n-1", Name: "a", Labels: map[string]string{"k": "v"}}
 	got := PlanFor(config, n)
@@ -42,9 +42,8 @@ func TestPlanFor(t *testing.T) {
 	}
 }
 
-// TestEqualInputEqualPlan: only what a plan is made of changes it, and what
-// was stored as JSON compares equal to what is computed again. Otherwise every
-// heartbeat would rewrite every plan.
+// A plan depends only on its inputs, and a plan stored as JSON equals the recomputed one. Otherwise every heartbeat
+// would rewrite every plan.
 func TestEqualInputEqualPlan(t *testing.T) {
 	labels := rapid.MapOfN(rapid.StringMatching(`[a-z]{1,5}`), rapid.StringMatching(`[a-z]{0,5}`), 0, 4)
 	rapid.Check(t, func(t *rapid.T) {
@@ -54,7 +53,7 @@ func TestEqualInputEqualPlan(t *testing.T) {
 		other.IP, other.Usage = "10.0.0.9", &topology.Usage{Load1: 3}
 		a, b := PlanFor(topology.DefaultConfig(), n), PlanFor(topology.DefaultConfig(), other)
 		if !reflect.DeepEqual(a, b) {
-			t.Fatalf("%+v is not %+v", a, b)
+			t.Fatalf("plans %+v and %+v differ, want them equal", a, b)
 		}
 		j, err := json.Marshal(a)
 		if err != nil {
@@ -65,12 +64,12 @@ func TestEqualInputEqualPlan(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !reflect.DeepEqual(stored, b) {
-			t.Fatalf("stored %+v is not %+v", stored, b)
+			t.Fatalf("stored plan = %+v, want %+v", stored, b)
 		}
 	})
 }
 
-func TestPlanValidate(t *testing.T) {
+func TestInvalidPlansAreRejected(t *testing.T) {
 	runtest.OK(t, plan().Validate("n-1"))
 	for _, c := range []struct {
 		change func(*Plan)
@@ -92,8 +91,7 @@ func TestPlanValidate(t *testing.T) {
 	}
 }
 
-// FuzzPlan: a plan from the disk or the wire that passes the guard can be
-// obeyed.
+// FuzzPlan checks that a plan from the disk or the network can be applied if it passes validation.
 func FuzzPlan(f *testing.F) {
 	good, err := json.Marshal(plan())
 	runtest.OK(f, err)
@@ -108,12 +106,12 @@ func FuzzPlan(f *testing.F) {
 		c := topology.DefaultConfig()
 		c.HeartbeatInterval, c.LogLevel = p.HeartbeatInterval, p.LogLevel
 		if p.Node != "n-1" || p.Revision <= 0 || c.Validate() != nil || topology.ValidateLabels(p.Labels) != nil {
-			t.Errorf("%s was let pass", b)
+			t.Errorf("plan %s passed validation, want an error", b)
 		}
 	})
 }
 
-func TestViewMasters(t *testing.T) {
+func TestViewListsItsMasters(t *testing.T) {
 	v := View{Nodes: []topology.Node{
 		{Name: "main", Role: topology.RoleMaster, IP: "10.0.0.1", APIPort: 7443},
 		{Name: "six", Role: topology.RoleMaster, IP: "fd00::1", APIPort: 17443},
@@ -128,9 +126,8 @@ func TestViewMasters(t *testing.T) {
 	}
 }
 
-// TestSecretsStayOut: what is written as JSON, to logs and disks, has neither
-// the token nor the gossip keys.
-func TestSecretsStayOut(t *testing.T) {
+// JSON reaches logs and disks, so it must contain neither the token nor the gossip keys.
+func TestJSONOmitsSecrets(t *testing.T) {
 	for _, v := range []any{
 		Registration{Token: "pic1.secret"}, Admission{Keyring: Keyring{Keys: [][]byte{[]byte("pic1.secret")}}},
 	} {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestLostRestrictions(t *testing.T) {
+func TestLostRestrictionsAreListed(t *testing.T) {
 	before := App{Revision: 2, Networks: map[string]Network{"back": {Internal: true}}, Services: []Service{
 		{Name: "admin", Web: &Web{Host: "shop", Path: "/admin", Access: WebAccess{BasicAuth: "users", AllowFrom: "10.0.0.0/24"}}},
 		{Name: "db", Spec: ContainerSpec{Networks: []NetworkUse{{Name: "back"}}}},

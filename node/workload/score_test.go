@@ -7,7 +7,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestHealthOf(t *testing.T) {
+func TestHealthScoresListTheirDeductions(t *testing.T) {
 	nodes := []topology.Node{
 		{ID: "1", Name: "full", Status: topology.StatusReady, Usage: &topology.Usage{DiskUsedPercent: 95, MemoryUsed: 10, MemoryAvailable: 90}},
 		{ID: "2", Name: "lost", Status: topology.StatusNotReady, Reasons: topology.Reasons{topology.ReasonUnreachable}},

@@ -8,9 +8,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestHashStays: a spec has the same hash for ever. With another one, the first start of a
-// newer binary would make every container of every board again.
-func TestHashStays(t *testing.T) {
+// If a spec's hash changed, an upgrade would recreate every container on every board.
+func TestSpecHashNeverChanges(t *testing.T) {
 	plain := workload.ContainerSpec{Image: "web:1", Restart: workload.Restart{Policy: workload.RestartAlways}, StopGrace: topology.Duration(10 * time.Second)}
 	usual := plain
 	usual.Env, usual.Labels = map[string]string{"A": "1", "B": "2"}, map[string]string{"x": "y"}
@@ -22,7 +21,7 @@ func TestHashStays(t *testing.T) {
 	usual.Limits = workload.Amount{CPU: 0.5, Memory: 1 << 26}
 	for want, spec := range map[string]workload.ContainerSpec{"3cd714a7195f": plain, "817ff97ba2ac": usual} {
 		if got := spec.Hash(); got != want {
-			t.Errorf("the hash is %s, was %s", got, want)
+			t.Errorf("hash = %s, want %s", got, want)
 		}
 	}
 }

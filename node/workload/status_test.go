@@ -15,9 +15,8 @@ func same(t *testing.T, what, got, want string) {
 	}
 }
 
-// TestStateOfAChange: an app whose rollout does not know of a change yet is being
-// deployed, and one that is to be stopped is Stopped however far it was.
-func TestStateOfAChange(t *testing.T) {
+// An app is Deploying even before its rollout has seen the change, and a stopped app is Stopped in any rollout state.
+func TestChangedAppIsDeployingOrStopped(t *testing.T) {
 	shown := workload.App{Services: []workload.Service{{Name: "web"}}}
 	of := func(r workload.AppRecord, state workload.RolloutState) workload.AppState {
 		return workload.Describe(r, shown, workload.Rollout{Revision: 2, State: state, Good: 1}, nil).State
@@ -32,8 +31,8 @@ func TestStateOfAChange(t *testing.T) {
 	same(t, "stopped while paused", string(of(stopped, workload.RolloutPaused)), "Stopped")
 }
 
-// TestStateOfWhatIsKeptStopped: what a person keeps from running is not on its way.
-func TestStateOfWhatIsKeptStopped(t *testing.T) {
+// An instance that the user has stopped does not count as starting.
+func TestInstanceKeptStoppedDegradesItsApp(t *testing.T) {
 	shown := workload.App{Services: []workload.Service{{Name: "db", Mode: workload.ModeReplicated, Replicas: 1}}}
 	for reason, want := range map[string]string{workload.StoppedInMaintenance: "Degraded", workload.StoppedLocally: "Degraded", "": "Deploying"} {
 		list := []workload.InstanceStatus{{Service: "db", Slot: "1", State: workload.StateStopped, ExitCode: 143, Reason: reason, Node: "n-1"}}
@@ -43,7 +42,7 @@ func TestStateOfWhatIsKeptStopped(t *testing.T) {
 }
 
 // A job that a drain has moved stays on its old node for a moment. That must not end the wait for another service.
-func TestStateWhileAJobMoves(t *testing.T) {
+func TestMovingJobDoesNotDegradeItsApp(t *testing.T) {
 	shown := workload.App{Services: []workload.Service{{Name: "db", Replicas: 1}, {Name: "job", Replicas: 1}}}
 	for slot, want := range map[string]string{"1": "Deploying", "2": "Degraded"} {
 		got := workload.Describe(workload.AppRecord{Name: "shop", Revision: 1}, shown, workload.Rollout{Revision: 1, State: workload.RolloutDone, Good: 1}, []workload.InstanceStatus{
@@ -55,9 +54,9 @@ func TestStateWhileAJobMoves(t *testing.T) {
 	}
 }
 
-// TestGoodByItsCheck: what runs is good once its health check has passed, or where none is
-// made of it. An older node does not say, and the file's counts.
-func TestGoodByItsCheck(t *testing.T) {
+// A running instance is ready once its health check has passed, or if it has none. An older node does not report
+// whether it has one, so the Compose file decides.
+func TestReadinessFollowsTheHealthCheck(t *testing.T) {
 	none, minute := topology.Duration(0), topology.Duration(time.Minute)
 	figures := &workload.HealthCheck{Interval: minute}
 	for _, c := range []struct {
@@ -77,7 +76,7 @@ func TestGoodByItsCheck(t *testing.T) {
 	} {
 		i := workload.InstanceStatus{State: workload.StateRunning, HealthyWithin: c.reported}
 		if got := i.Good(workload.Service{Spec: workload.ContainerSpec{Health: c.file}}); got != c.good {
-			t.Errorf("%s: good is %t", c.name, got)
+			t.Errorf("%s: ready = %t, want %t", c.name, got, !got)
 		}
 	}
 }
@@ -86,7 +85,7 @@ func TestHaltedIsNotReady(t *testing.T) {
 	s := workload.Service{Spec: workload.ContainerSpec{Restart: workload.Restart{Policy: workload.RestartOnFailure}}}
 	for _, completed := range []bool{false, true} {
 		if i := (workload.InstanceStatus{State: workload.StateStopped, Halted: true, Completed: completed}); i.Good(s) != completed {
-			t.Errorf("completed %v: ready %v", completed, i.Good(s))
+			t.Errorf("completed %v: ready = %v, want %v", completed, i.Good(s), !i.Good(s))
 		}
 	}
 }

@@ -2,7 +2,7 @@ package workload
 
 import "testing"
 
-func TestTextRedaction(t *testing.T) {
+func TestTextHidesMarkedParts(t *testing.T) {
 	whole := Say("küche\xff: ", OtherInstance("zoo-1"), " of ", OtherApp("zoo"), AboutOthers(" (zoo)"), Say(" ", 2, Output(": hunter2")), "!")
 	for name, c := range map[string]struct {
 		text Text
@@ -24,7 +24,7 @@ func TestTextRedaction(t *testing.T) {
 	}
 }
 
-func TestStatusKeepsFields(t *testing.T) {
+func TestStatusKeepsReasonCodeAndMarks(t *testing.T) {
 	app := App{Name: "shop", Services: []Service{{Name: "web", Replicas: 1}}}
 	i := InstanceStatus{Service: "web", Slot: "1", State: StatePending}
 	i.SetWhy(ReasonNoRoom.Say("crowded out by ", OtherApp("zoo")))
@@ -39,6 +39,6 @@ func TestStatusKeepsFields(t *testing.T) {
 func TestOutputDoesNotSetACode(t *testing.T) {
 	var i InstanceStatus
 	if i.SetWhy(Unhealthy(1, "the registry cannot be reached")); i.Why().Code != "" {
-		t.Errorf("got the code %q", i.Why().Code)
+		t.Errorf("code = %q, want none", i.Why().Code)
 	}
 }

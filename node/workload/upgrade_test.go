@@ -6,7 +6,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestUpgradeRank(t *testing.T) {
+func TestUpgradeOrderIsTrialMastersLeaderSubs(t *testing.T) {
 	for name, c := range map[string]struct {
 		role          topology.Role
 		trial, leader bool
@@ -20,7 +20,7 @@ func TestUpgradeRank(t *testing.T) {
 		"a sub that is not trial": {topology.RoleSub, false, false, 3},
 	} {
 		if got := UpgradeRank(c.role, c.trial, c.leader); got != c.want {
-			t.Errorf("%s has rank %d, not %d", name, got, c.want)
+			t.Errorf("rank of %s = %d, want %d", name, got, c.want)
 		}
 	}
 }

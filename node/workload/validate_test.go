@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// validApp is a small one, its services in order.
+// validApp returns a small valid app with sorted services.
 func validApp() App {
 	update := Update{Parallelism: 1, Monitor: topology.Duration(5 * time.Second), FailureAction: FailureRollback}
 	back := update
@@ -26,7 +26,7 @@ func validApp() App {
 	return App{Name: "shop", Services: []Service{db, web}, Volumes: map[string]Volume{"data": {}}, Networks: map[string]Network{"default": {}}}
 }
 
-func TestValidateTakesAnOrdinaryApp(t *testing.T) {
+func TestValidateAcceptsAnOrdinaryApp(t *testing.T) {
 	runtest.OK(t, validApp().Validate())
 	a := validApp()
 	for i := range a.Services { // placement keeps them on different nodes
@@ -39,7 +39,7 @@ func TestValidateTakesAnOrdinaryApp(t *testing.T) {
 	}
 }
 
-// refuses checks that each change makes the ordinary app invalid, with words.
+// refuses checks that each change makes the valid app fail validation with the given message.
 func refuses(t *testing.T, changes map[string]func(*App)) {
 	t.Helper()
 	for want, change := range changes {
@@ -140,7 +140,7 @@ func TestValidateRefusesSpecs(t *testing.T) {
 	})
 }
 
-func TestValidateTellsAll(t *testing.T) {
+func TestValidateReportsEveryError(t *testing.T) {
 	a := validApp()
 	a.Services[0].Spec.Image, a.Services[1].Replicas, a.Volumes["data"] = "", -1, Volume{Name: "/"}
 	err := a.Validate()
@@ -149,7 +149,7 @@ func TestValidateTellsAll(t *testing.T) {
 	}
 }
 
-// FuzzValidate takes whatever a client may send.
+// FuzzValidate validates arbitrary input from a client.
 func FuzzValidate(f *testing.F) {
 	b, err := json.Marshal(validApp())
 	runtest.OK(f, err)
@@ -158,7 +158,7 @@ func FuzzValidate(f *testing.F) {
 		var a App
 		if json.Unmarshal(b, &a) == nil {
 			if err := a.Validate(); err != nil && len(err.Error()) > 10<<20 {
-				t.Errorf("an error of %d bytes", len(err.Error()))
+				t.Errorf("the error has %d bytes, want a bounded message", len(err.Error()))
 			}
 		}
 	})

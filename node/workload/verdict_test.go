@@ -7,7 +7,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestJudge(t *testing.T) {
+func TestVerdictFollowsStateAndRecoveryTime(t *testing.T) {
 	type list = []workload.InstanceStatus
 	now := time.Now()
 	is := func(state workload.InstanceState, age time.Duration, failures int) workload.InstanceStatus {

@@ -7,9 +7,9 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestKeptVolumes: the list has the volumes that any revision of an app names, and those
+// The list has the volumes that any revision of an app names, and those
 // of removed apps, but no others.
-func TestKeptVolumes(t *testing.T) {
+func TestKeptVolumesListsOnlyThoseOfApps(t *testing.T) {
 	app := func(name string, volumes map[string]workload.Volume) workload.App {
 		return workload.App{Name: name, Volumes: volumes}
 	}

@@ -47,7 +47,7 @@ func bundle(t testing.TB, k clusterbackup.Key, snapshot []byte) []byte {
 		t.Fatal(err)
 	}
 	if info.Bytes != int64(out.Len()) {
-		t.Fatalf("it says %d bytes and wrote %d", info.Bytes, out.Len())
+		t.Fatalf("Write reports %d bytes, but wrote %d", info.Bytes, out.Len())
 	}
 	return out.Bytes()
 }
@@ -63,9 +63,8 @@ func parts(r io.Reader, k clusterbackup.Key) (map[string]string, clusterbackup.I
 	return got, info, err
 }
 
-// TestRoundTrip: what goes in comes out, whatever the size and however the
-// reader is fed.
-func TestRoundTrip(t *testing.T) {
+// The result does not depend on the bundle's size, or on the size of each read.
+func TestOpenReturnsWhatWasWritten(t *testing.T) {
 	k := newKey(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		size := rapid.OneOf(rapid.IntRange(1, 2000), rapid.SampledFrom([]int{64 << 10, 64<<10 - 1, 64<<10 + 1, 300_000})).Draw(rt, "size")
@@ -95,32 +94,32 @@ func TestRoundTrip(t *testing.T) {
 			rt.Fatalf("parts differ")
 		}
 		if want := manifest(k, size); info.Manifest != want || info.Bytes != int64(len(b)) {
-			rt.Fatalf("it says %+v, want %+v", info, want)
+			rt.Fatalf("info = %+v, want %+v", info, want)
 		}
 		outer, err := clusterbackup.Check(bytes.NewReader(b))
 		if err != nil || outer != info {
-			rt.Fatalf("without the key it says %+v, %v", outer, err)
+			rt.Fatalf("Check = %+v, %v, want the same info as with the key", outer, err)
 		}
 		head, err := clusterbackup.ReadManifest(bytes.NewReader(b))
 		if err != nil || head != info.Manifest {
-			rt.Fatalf("its manifest: %+v, %v", head, err)
+			rt.Fatalf("ReadManifest = %+v, %v, want the written manifest", head, err)
 		}
 	})
 }
 
-// TestNothingIsReadable: the secrets must not stand in the file.
-func TestNothingIsReadable(t *testing.T) {
+// The secrets must not appear in the file.
+func TestBundleHasNoPlaintextSecrets(t *testing.T) {
 	k := newKey(t)
 	b := bundle(t, k, bytes.Repeat([]byte("a record of the store "), 100))
 	for _, secret := range []string{"a record of the store", "key of the CA", "key of the store", "AGE-SECRET"} {
 		if bytes.Contains(b, []byte(secret)) {
-			t.Errorf("%q can be read", secret)
+			t.Errorf("the bundle contains %q in plain text", secret)
 		}
 	}
 }
 
-// TestForgedChecksum: who recreates the checksum is found out by the seal.
-func TestForgedChecksum(t *testing.T) {
+// Authenticated encryption detects a change even if the checksum was recomputed.
+func TestForgedChecksumIsDetected(t *testing.T) {
 	k := newKey(t)
 	b := bundle(t, k, bytes.Repeat([]byte("snapshot"), 20_000))
 	for _, i := range []int{bytes.Index(b, []byte(`"revision":42`)) + len(`"revision":4`), len(b) / 2, len(b) - 40} {
@@ -128,15 +127,15 @@ func TestForgedChecksum(t *testing.T) {
 		changed[i] ^= 1
 		changed = clusterbackup.Resum(changed)
 		if _, err := clusterbackup.Check(bytes.NewReader(changed)); err != nil {
-			t.Fatalf("byte %d: the forged checksum is not one: %v", i, err)
+			t.Fatalf("byte %d: Check = %v, want the recomputed checksum accepted", i, err)
 		}
 		if _, _, err := parts(bytes.NewReader(changed), k); !errors.Is(err, clusterbackup.ErrDamaged) {
-			t.Errorf("byte %d of %d: %v", i, len(b), err)
+			t.Errorf("byte %d of %d changed: Open = %v, want the change detected", i, len(b), err)
 		}
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestOpenReportsWhyItRefuses(t *testing.T) {
 	k := newKey(t)
 	b := bundle(t, k, []byte("snapshot"))
 	other, err := clusterbackup.NewKey("farm", "f"+fingerprint[1:], at)
@@ -162,16 +161,16 @@ func TestRefusals(t *testing.T) {
 		"reader":          {io.MultiReader(bytes.NewReader(b[:len(b)/2]), iotest.ErrReader(broken)), k, broken, ""},
 	} {
 		if _, _, err := parts(c.in, c.key); !errors.Is(err, c.want) || !strings.Contains(fmt.Sprint(err), c.text) || name != "empty" && strings.Contains(fmt.Sprint(err), "empty") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Open = %v, want %v with %q", name, err, c.want, c.text)
 		}
 	}
 	_, err = clusterbackup.Open(bytes.NewReader(b), k, func(clusterbackup.Manifest, string, io.Reader) error { return full })
 	if !errors.Is(err, full) || errors.Is(err, clusterbackup.ErrDamaged) {
-		t.Errorf("the taker's own error: %v", err)
+		t.Errorf("Open = %v, want the callback's error", err)
 	}
 }
 
-func TestWriteRefuses(t *testing.T) {
+func TestWriteRefusesInvalidInput(t *testing.T) {
 	k := newKey(t)
 	good := clusterbackup.Parts{CACert: []byte("a"), CAKey: []byte("b"), StoreKey: []byte("c"), GossipKeys: []byte("d"), Snapshot: strings.NewReader("four")}
 	for name, change := range map[string]func(*clusterbackup.Manifest, *clusterbackup.Parts){
@@ -189,17 +188,17 @@ func TestWriteRefuses(t *testing.T) {
 		p.Snapshot = strings.NewReader("four")
 		change(&m, &p)
 		if _, err := clusterbackup.Write(io.Discard, m, p); err == nil {
-			t.Errorf("%s: it is written", name)
+			t.Errorf("%s: Write succeeded, want an error", name)
 		}
 	}
 }
 
-func TestKeyFile(t *testing.T) {
+func TestKeyFileRoundTripsAndHidesItsSecret(t *testing.T) {
 	k := newKey(t)
 	text := k.Encode()
 	got, err := clusterbackup.ParseKey(text)
 	if err != nil || got.Recipient() != k.Recipient() || got.Cluster != "home" || got.Fingerprint != fingerprint || !got.Created.Equal(k.Created) {
-		t.Fatalf("%v, %v", got, err)
+		t.Fatalf("ParseKey = %v, %v, want the encoded key", got, err)
 	}
 	secret := string(text[bytes.Index(text, []byte("AGE-SECRET")):])
 	for _, shown := range []string{fmt.Sprint(k), fmt.Sprintf("%v %+v %#v", k, k, k), k.LogValue().String()} {
@@ -219,7 +218,7 @@ func TestKeyFile(t *testing.T) {
 	} {
 		_, err := clusterbackup.ParseKey([]byte(text))
 		if !errors.Is(err, clusterbackup.ErrBadKey) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: ParseKey = %v, want ErrBadKey", name, err)
 		}
 		if strings.Contains(fmt.Sprint(err), strings.TrimSpace(secret)) {
 			t.Errorf("%s: the error shows the secret", name)
@@ -236,12 +235,12 @@ func FuzzOpen(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		got, info, err := parts(bytes.NewReader(in), k)
 		if err == nil && (got["ca.key"] != "key of the CA" || info.Validate() != nil) {
-			t.Errorf("it was opened: %v %+v", got, info)
+			t.Errorf("Open accepted a changed bundle: %v %+v", got, info)
 		}
-		// With a checksum that is right the seal is what is left.
+		// With a valid checksum, only the encryption can detect the change.
 		if len(in) > 64 {
 			if got, _, err := parts(bytes.NewReader(clusterbackup.Resum(in)), k); err == nil && got["ca.key"] != "key of the CA" {
-				t.Errorf("it was opened: %v", got)
+				t.Errorf("Open accepted a changed bundle with a valid checksum: %v", got)
 			}
 		}
 	})
@@ -257,12 +256,12 @@ func FuzzParseKey(f *testing.F) {
 		}
 		again, err := clusterbackup.ParseKey(k.Encode())
 		if err != nil || again.Recipient() != k.Recipient() || again.Fingerprint != k.Fingerprint {
-			t.Errorf("%v is not what it was: %v, %v", again, k, err)
+			t.Errorf("key after a round trip = %v, want %v (error: %v)", again, k, err)
 		}
 	})
 }
 
-func TestKeyFileErrors(t *testing.T) {
+func TestKeyFileErrorsNameTheMistake(t *testing.T) {
 	text := string(newKey(t).Encode())
 	for want, text := range map[string]string{
 		"use the whole file":               text[strings.Index(text, "AGE-SECRET"):],

@@ -13,38 +13,37 @@ import (
 	"piccolo.io/piccolo/node/api/clusterbackup"
 )
 
-// TestEveryTruncation and TestEveryFlip: whatever is missing or changed is
-// noticed, with the key and without it.
-func TestEveryTruncation(t *testing.T) {
+// Missing or extra bytes are detected with and without the key.
+func TestEveryTruncationIsDetected(t *testing.T) {
 	k := newKey(t)
 	b := bundle(t, k, []byte("snapshot"))
 	for n := range b {
 		_, err := clusterbackup.Check(bytes.NewReader(b[:n]))
 		if !errors.Is(err, clusterbackup.ErrDamaged) && !errors.Is(err, clusterbackup.ErrNotBundle) {
-			t.Fatalf("%d of %d bytes without the key: %v", n, len(b), err)
+			t.Fatalf("%d of %d bytes: Check = %v, want the truncation detected", n, len(b), err)
 		}
 		if _, _, err := parts(bytes.NewReader(b[:n]), k); !errors.Is(err, clusterbackup.ErrDamaged) && !errors.Is(err, clusterbackup.ErrNotBundle) {
-			t.Fatalf("%d of %d bytes with the key: %v", n, len(b), err)
+			t.Fatalf("%d of %d bytes: Open = %v, want the truncation detected", n, len(b), err)
 		}
 	}
 	for _, more := range []string{"x", strings.Repeat("y", 100)} {
 		if _, _, err := parts(strings.NewReader(string(b)+more), k); !errors.Is(err, clusterbackup.ErrDamaged) {
-			t.Errorf("with %d bytes more: %v", len(more), err)
+			t.Errorf("%d extra bytes: got %v, want them detected", len(more), err)
 		}
 	}
 }
 
-func TestEveryFlip(t *testing.T) {
+func TestEveryChangedByteIsDetected(t *testing.T) {
 	k := newKey(t)
 	b := bundle(t, k, []byte("snapshot"))
 	for i := range b {
 		changed := bytes.Clone(b)
 		changed[i] ^= 1 << (i % 8)
 		if _, err := clusterbackup.Check(bytes.NewReader(changed)); err == nil {
-			t.Fatalf("byte %d without the key is not noticed", i)
+			t.Fatalf("Check accepted a change of byte %d", i)
 		}
 		if _, _, err := parts(bytes.NewReader(changed), k); err == nil {
-			t.Fatalf("byte %d with the key is not noticed", i)
+			t.Fatalf("Open accepted a change of byte %d", i)
 		}
 	}
 }

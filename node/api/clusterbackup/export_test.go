@@ -2,7 +2,7 @@ package clusterbackup
 
 import "crypto/sha256"
 
-// Resum gives a bundle a checksum that is right again.
+// Resum recomputes a bundle's checksum.
 func Resum(b []byte) []byte {
 	body := b[:len(b)-sha256.Size]
 	sum := sha256.Sum256(body)

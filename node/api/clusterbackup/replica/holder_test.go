@@ -16,7 +16,7 @@ import (
 	"piccolo.io/piccolo/node/api/clusterbackup/replica"
 )
 
-// master gives its backup in pieces, as the network does.
+// master sends its backup in chunks, as the network does.
 type master struct {
 	bundle []byte
 	taken  int // bytes that the other side has taken
@@ -72,7 +72,7 @@ func TestNoBackupIsStoredBesideItsKey(t *testing.T) {
 		h.Ask(7)
 		synctest.Wait()
 		if err := h.Refusal(); err == nil || !strings.Contains(err.Error(), key) || from.taken > 0 || h.Holds() != nil {
-			t.Errorf("beside the key %d bytes were fetched, refused with %v", from.taken, err)
+			t.Errorf("with the key: fetched %d bytes, refusal %v; want no download and a refusal", from.taken, err)
 		}
 		if err := os.Remove(key); err != nil {
 			t.Fatal(err)
@@ -80,7 +80,7 @@ func TestNoBackupIsStoredBesideItsKey(t *testing.T) {
 		h.Ask(7)
 		synctest.Wait()
 		if err := h.Refusal(); err != nil || h.Holds() == nil {
-			t.Errorf("without the key it holds %v, refused with %v", h.Holds(), err)
+			t.Errorf("without the key: holds %v, refusal %v; want a backup and no refusal", h.Holds(), err)
 		}
 	})
 }
@@ -111,15 +111,15 @@ func TestBackupThatDoesNotFitIsNotWritten(t *testing.T) {
 		free = reserve + 2*snapshot
 		ask()
 		if have := h.Holds(); have == nil || have.Bytes != int64(len(b)) {
-			t.Errorf("with space there is %+v", have)
+			t.Errorf("with enough space: holds %+v, want the master's backup", have)
 		}
 		free = reserve
 		ask()
 		if _, err := os.Stat(h.Path()); err != nil || from.taken != len(b) {
-			t.Errorf("without space the one that was there is gone, or %d bytes were taken: %v", from.taken, err)
+			t.Errorf("disk full: fetched %d bytes, error %v; want the download stopped and the old backup kept", from.taken, err)
 		}
 	})
 	if left, err := filepath.Glob(filepath.Join(dir, "*")); err != nil || len(left) != 1 {
-		t.Errorf("%v is left: %v", left, err)
+		t.Errorf("files = %v, %v, want no unfinished download", left, err)
 	}
 }

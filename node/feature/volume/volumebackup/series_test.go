@@ -22,8 +22,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestSeriesOfEarlierLeader starts with three archives that are kept for a year, and an unfinished fourth.
-func TestSeriesOfEarlierLeader(t *testing.T) {
+// TestNewLeaderContinuesASeries starts with three archives that are kept for a year, and an unfinished fourth.
+func TestNewLeaderContinuesASeries(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	ca, root, dir, ctx := newCA(t), t.TempDir(), Dir("shop", "db"), t.Context()
 	key := newKey(t, ca)
@@ -79,7 +79,7 @@ func TestSeriesOfEarlierLeader(t *testing.T) {
 	}
 	s.update(s.tasks()[0], func(st *state) {
 		if wait := st.wait(u.task, time.Now()); wait > 0 || !st.repeat {
-			t.Errorf("it is repeated in %s: %t", wait, st.repeat)
+			t.Errorf("wait = %s, repeat = %t, want an immediate repeat", wait, st.repeat)
 		}
 	})
 
@@ -115,8 +115,9 @@ func TestDirectoriesStaySmall(t *testing.T) {
 func TestStartingNodeIsNoFailure(t *testing.T) {
 	st, now, away := &state{}, time.Now(), Explain(topology.ErrNotConnected, "cannot open the target")
 	db := taskOf(workload.Data{})
-	if st.fail(away, true, now); st.Error != "" || st.wait(db, now) != retryDelay {
-		t.Errorf("at first: %+v", st)
+	st.fail(away, true, now)
+	if st.Error != "" || st.wait(db, now) != retryDelay {
+		t.Errorf("state after the first attempt = %+v, want a retry and no error", st)
 	}
 	if st.fail(away, true, now.Add(attachTimeout)); st.Error == "" {
 		t.Error("a node that stays away is not reported")

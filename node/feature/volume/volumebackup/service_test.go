@@ -42,7 +42,7 @@ func (bundles) Write(w io.Writer) (clusterbackup.Info, error) {
 	return clusterbackup.Info{}, err
 }
 
-func TestTargets(t *testing.T) {
+func TestTargetsAreCheckedAndReceiveBackups(t *testing.T) {
 	ca, dir, ctx := newCA(t), t.TempDir(), t.Context()
 	key := newKey(t, ca)
 	var s *Service

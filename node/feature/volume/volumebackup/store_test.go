@@ -121,11 +121,11 @@ func TestStoreDetectsChanges(t *testing.T) {
 	}
 	put(t, st, "a/x", data)
 	if err := st.Get(ctx, "a/x", newKey(t, ca), nil); err == nil || !strings.Contains(err.Error(), "cannot decrypt") {
-		t.Errorf("with another key: %v", err)
+		t.Errorf("with another key: got %v, want ErrWrongKey", err)
 	}
 	_, err = st.Put(ctx, "b/x", nil, func(w io.Writer) error { w.Write(data); return context.DeadlineExceeded })
 	if left, _ := directory.List(ctx, "c-1/b"); !errors.Is(err, context.DeadlineExceeded) || len(left) > 0 {
-		t.Errorf("a failed source: %v, left %v", err, left)
+		t.Errorf("after a failed source: error %v, objects %v; want an error and nothing stored", err, left)
 	}
 }
 
@@ -213,10 +213,10 @@ func TestCredentialsAreParsedAndNeverShownInErrors(t *testing.T) {
 		return Access{Credentials: "-"}.Config(url, strings.NewReader(text))
 	}
 	if c, err := read("s3://b", "[default]\nAWS_ACCESS_KEY_ID=a\r\naws_secret_access_key = \"s/=\"\n"); c.AccessKey != "a" || c.SecretKey != "s/=" || err != nil {
-		t.Errorf("got %v, %v", c, err)
+		t.Errorf("credentials = %v, %v, want those in the file", c, err)
 	}
 	if c, err := read("sftp://me@nas/x", " hunter2\n"); c.Password != " hunter2" || err != nil {
-		t.Errorf("got %v, %v", c, err)
+		t.Errorf("credentials = %v, %v, want those in the file", c, err)
 	}
 	_, twoProfiles := read("s3://b", strings.Repeat("aws_access_key_id=a\naws_secret_access_key=hunter2\n", 2))
 	_, notAFile := Access{Credentials: "hunter2"}.Config("sftp://me@nas/x", nil)
@@ -299,7 +299,7 @@ func TestPinAnyHostKey(t *testing.T) {
 	}
 }
 
-func TestWrongCredentialsFile(t *testing.T) {
+func TestWrongCredentialsFileIsExplained(t *testing.T) {
 	key, private := sshKey(t)
 	for text, want := range map[string]string{
 		string(ssh.MarshalAuthorizedKey(key.PublicKey())): "is a public key",
