@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/feature/files"
 	"piccolo.io/piccolo/node/feature/files/sealedfiles"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"
 )
@@ -148,7 +149,7 @@ func (w *modelWorld) newFiles(r *modelRun) *files.Files {
 	return files.New(files.Options{
 		Dir: w.ram, Node: "n-1", Kept: w.vault(), Tell: func(string, string) {}, Logger: slog.New(slog.DiscardHandler), Containers: w.engine.instances,
 		Older:      func() bool { return r.Status().PlanTrouble != "" },
-		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
+		Registries: func(r imageref.Ref) []string { return []string{r.Host()} },
 		Master: func() files.Master {
 			w.mu.Lock()
 			defer w.mu.Unlock()

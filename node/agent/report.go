@@ -13,6 +13,7 @@ import (
 
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/sshhint"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
@@ -221,7 +222,7 @@ func (a *Agent) alerts() []workload.Alert {
 		}
 		at = a.redated(at)
 		active[kind] = at
-		hint = strings.ReplaceAll(hint, "ssh "+workload.AnyHost, "ssh "+a.host())
+		hint = strings.ReplaceAll(hint, "ssh "+sshhint.AnyHost, "ssh "+a.host())
 		out = append(out, workload.Alert{
 			ID: kind + "-" + a.opts.Identity.ID, Kind: kind, Node: a.opts.Identity.ID, NodeName: a.opts.Identity.Name,
 			Severity: severity, Message: message, Hint: hint, RaisedAt: at.at,

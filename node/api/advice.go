@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/sshhint"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -332,7 +333,7 @@ func unreachable(apps []workload.AppStatus) []string {
 
 // daemonLog returns the command that shows the log of a node's daemon.
 func daemonLog(host string) string {
-	return workload.SSHCommand(host, "journalctl", "--namespace", "+piccolo", "-u", "piccolo")
+	return sshhint.Command(host, "journalctl", "--namespace", "+piccolo", "-u", "piccolo")
 }
 
 // remedyOf returns the fix for a reason why a node is NotReady, as in the last column of docs/troubleshooting.md.
@@ -345,13 +346,13 @@ func remedyOf(r topology.Reason, n topology.Node) string {
 		return "run `piccolo top` to find a service on " + n.Name + " that you can stop or move"
 	case topology.ReasonDiskPressure:
 		return "free up space: look for large volumes with `piccolo volume ls`, or run " +
-			workload.SSHCommand(host, "podman", "image", "prune", "--all")
+			sshhint.Command(host, "podman", "image", "prune", "--all")
 	case topology.ReasonPodmanDown:
-		return "run " + workload.SSHCommand(host, "systemctl", "status", "podman.socket")
+		return "run " + sshhint.Command(host, "systemctl", "status", "podman.socket")
 	case topology.ReasonReadinessFailed:
-		return "run " + workload.SSHCommand(host, "piccolo", "check")
+		return "run " + sshhint.Command(host, "piccolo", "check")
 	case topology.ReasonClockSkew:
-		return "run " + workload.SSHCommand(host, "timedatectl", "set-ntp", "true")
+		return "run " + sshhint.Command(host, "timedatectl", "set-ntp", "true")
 	case topology.ReasonCertificateExpired:
 		return "run " + daemonLog(host) + " to see why it cannot reach a master"
 	}

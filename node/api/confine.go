@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
 )
@@ -352,7 +353,7 @@ func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.A
 		for _, image := range service.Spec.Images() {
 			impersonates := func(o workload.Service) bool { // a local image name contains only a prefix of the digest
 				return slices.ContainsFunc(o.Spec.Images(), func(other string) bool {
-					sameName := workload.LocalImage(other) == workload.LocalImage(image)
+					sameName := imageref.Local(other) == imageref.Local(image)
 					return sameName && digestOf(other) != digestOf(image)
 				})
 			}
@@ -404,7 +405,7 @@ func (u usage) mayOwnFile(p auth.Principal, kind workload.FileKind, f workload.F
 	case !p.Sees(f.App):
 		return forbidden(p, "%s %s was not deployed with any of these apps: %s",
 			kind, f.Name, strings.Join(p.Rights.Apps, ", "))
-	case kind == workload.KindSecret && f.App == "" && strings.HasPrefix(f.Name, workload.RegistrySecret("")):
+	case kind == workload.KindSecret && f.App == "" && strings.HasPrefix(f.Name, imageref.RegistrySecret("")):
 		return forbidden(p, "secret %s holds registry credentials", f.Name)
 	}
 	for _, user := range append(slices.Clone(f.UsedBy), f.App) {
@@ -437,7 +438,7 @@ func (s *Service) mayChangeFile(ctx context.Context, p auth.Principal, kind work
 }
 
 // mayPush rejects an image name used by an app out of p's reach, because that app's next deploy would run p's image.
-func (s *Service) mayPush(ctx context.Context, p auth.Principal, ref workload.ImageRef) error {
+func (s *Service) mayPush(ctx context.Context, p auth.Principal, ref imageref.Ref) error {
 	if !p.Confined() {
 		return nil
 	}
@@ -462,21 +463,21 @@ func (s *Service) mayPush(ctx context.Context, p auth.Principal, ref workload.Im
 	return nil
 }
 
-func namedAfterOwnApp(p auth.Principal, ref workload.ImageRef) bool {
+func namedAfterOwnApp(p auth.Principal, ref imageref.Ref) bool {
 	namedAfter := func(app string) bool { return ref.Name == app || strings.HasPrefix(ref.Name, app+"-") }
 	return slices.ContainsFunc(p.Rights.Apps, namedAfter)
 }
 
 // seesImage reports whether one of p's apps uses an image, or p could have pushed it.
 func seesImage(p auth.Principal, i workload.Image) bool {
-	ref, _ := workload.ParseImageRef(i.Ref)
+	ref, _ := imageref.Parse(i.Ref)
 	return !p.Limited() || slices.ContainsFunc(i.UsedBy, p.Sees) || len(i.UsedBy) == 0 && namedAfterOwnApp(p, ref)
 }
 
 func imagesOf(a workload.App) (names []string) {
 	for _, service := range a.Services {
 		for _, image := range service.Spec.Images() {
-			if ref, err := workload.ParseImageRef(image); err == nil && ref.Tag != "" {
+			if ref, err := imageref.Parse(image); err == nil && ref.Tag != "" {
 				names = append(names, ref.Tagged())
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 )
@@ -114,7 +115,7 @@ var ListImages = op.Op[ImagesQuery, []ImageStatus]{
 }
 
 func (s *Service) listImages(_ context.Context, p auth.Principal, q ImagesQuery) ([]ImageStatus, error) {
-	r, err := workload.ParseImageRef(q.Ref)
+	r, err := imageref.Parse(q.Ref)
 	if q.Ref != "" && err != nil {
 		return nil, Invalidf("%w", err)
 	}
@@ -196,14 +197,14 @@ var PutImage = op.Op[ImageRequest, ImageStatus]{
 }
 
 func (s *Service) putImage(ctx context.Context, p auth.Principal, r ImageRequest) (ImageStatus, error) {
-	ref, err := workload.ParseImageRef(r.Ref)
+	ref, err := imageref.Parse(r.Ref)
 	if err == nil && ref.Tag == "" {
 		err = errors.New("an image needs a tag, such as app:1")
 	}
 	if err != nil {
 		return ImageStatus{}, Invalidf("push image: %w", err)
 	}
-	if !workload.ValidDigest(r.Digest) {
+	if !imageref.ValidDigest(r.Digest) {
 		return ImageStatus{}, Invalidf("push image %s: invalid digest %q: must be sha256:…",
 			ref.Tagged(), topology.Shorten(r.Digest))
 	}
@@ -354,7 +355,7 @@ func (s *Service) getBlobSources(_ context.Context, p auth.Principal, q BlobSour
 const sharedBlob = 32 << 10
 
 func checkDigest(digest string) error {
-	if !workload.ValidDigest(digest) {
+	if !imageref.ValidDigest(digest) {
 		return Invalidf("invalid digest %q: must be sha256: followed by 64 hex digits", topology.Shorten(digest))
 	}
 	return nil

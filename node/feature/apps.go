@@ -5,6 +5,7 @@ import (
 
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 )
@@ -47,10 +48,10 @@ type Planner interface {
 // Images resolves and pins images.
 type Images interface {
 	Images() []workload.Image
-	Image(r workload.ImageRef) (workload.Image, bool)
+	Image(r imageref.Ref) (workload.Image, bool)
 	FindImage(ref string) (found workload.Image, ok bool)
 	SameImage(a, b workload.Image) bool
-	Resolve(ctx context.Context, r workload.ImageRef) (workload.Image, error)
+	Resolve(ctx context.Context, r imageref.Ref) (workload.Image, error)
 	Repin(s *workload.Service, to workload.Image) error
 	PutImageInTerm(ctx context.Context, term store.Term, i workload.Image) error
 }

@@ -9,6 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/sshhint"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -176,7 +177,7 @@ func (m *Master) StoreBack(ctx context.Context, what string) error {
 		NodeName: n.Value.Name,
 		Severity: workload.SeverityWarning,
 		Message:  what,
-		Hint: "if files were damaged, check " + workload.SSHCommand(n.Value.IP, "dmesg") +
+		Hint: "if files were damaged, check " + sshhint.Command(n.Value.IP, "dmesg") +
 			" for a failing SD card; verify that your latest changes are present, " +
 			"then run `piccolo alert ack " + alertID(storeRestored, m.opts.Self) + "`",
 		RaisedAt: m.opts.Now(),

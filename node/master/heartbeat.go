@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/master/validate"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/split"
+	"piccolo.io/piccolo/node/workload/sshhint"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -185,7 +186,7 @@ func (m *Master) checkClock(ctx context.Context, h workload.Heartbeat) {
 		direction = "behind"
 	}
 	n, _ := m.nodes.Get(h.Node)
-	enableNTP := workload.SSHCommand(n.Value.IP, "timedatectl", "set-ntp", "true")
+	enableNTP := sshhint.Command(n.Value.IP, "timedatectl", "set-ntp", "true")
 	m.raise(ctx, workload.Alert{
 		Kind: "ClockSkew", Node: h.Node, Severity: workload.SeverityWarning,
 		Message: "the node's clock is far " + direction + " the master's",

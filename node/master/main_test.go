@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
@@ -229,7 +230,7 @@ func (c *cluster) options(seed *Seed) Options {
 			return fmt.Appendf(nil, "%s %d of epoch %s, sealed: %v", p.Node, p.Revision, e, len(key) > 0), nil
 		},
 		OnNewerEpoch: func() {}, OnNodeAhead: func(string, workload.Epoch) {}, TakeOver: func(string) {}, OnImages: func() {},
-		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
+		Registries: func(r imageref.Ref) []string { return []string{r.Host()} },
 		Logger:     slog.New(slog.NewTextHandler(c.t.Output(), nil)),
 	}
 }

@@ -25,6 +25,7 @@ import (
 	"piccolo.io/piccolo/node/master/usage"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -69,8 +70,8 @@ type Options struct {
 	TakeOver func(from string)
 	// OnImages, Origin, Registries, Network, Range and OwnPorts are passed to [apps.Options].
 	OnImages   func()
-	Origin     func(ctx context.Context, r workload.ImageRef) (workload.Image, error)
-	Registries func(workload.ImageRef) []string
+	Origin     func(ctx context.Context, r imageref.Ref) (workload.Image, error)
+	Registries func(imageref.Ref) []string
 	Network    bool
 	Range      topology.NetworkRange
 	OwnPorts   []workload.PublishedPort

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -21,7 +22,9 @@ func (i InstanceStatus) OnTheWay() bool { return i.onTheWay() }
 // MarkedImage returns the image name in a [LocalMark], and whether mark is one.
 //
 // Deprecated: Compare with the result of [LocalMark].
-func MarkedImage(mark string) (string, bool) { return strings.CutPrefix(mark, localPrefix+"fetched/") }
+func MarkedImage(mark string) (string, bool) {
+	return strings.CutPrefix(mark, imageref.LocalPrefix+"fetched/")
+}
 
 // LifeTable renders the instance lifecycle as a Markdown table.
 //

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"piccolo.io/piccolo/topology/lean"
+	"piccolo.io/piccolo/node/workload/imageref"
 )
 
 // Limits on the images stored in the cluster.
@@ -77,125 +77,16 @@ func (i Image) Architectures() []string {
 	return out
 }
 
-// ImageRef is a parsed image reference.
-type ImageRef struct {
-	// Name omits the prefix that Docker and Podman add to short names: "app", "grafana/grafana", "ghcr.io/x/y".
-	Name string
-	// Tag is empty only if Digest is set.
-	Tag    string
-	Digest string
-}
-
-var (
-	imageName   = lean.Regexp(`^[a-zA-Z0-9]+([._-]+[a-zA-Z0-9]+)*(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)*$`)
-	imageTag    = lean.Regexp(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,127}$`)
-	imageDigest = lean.Regexp(`^sha256:[0-9a-f]{64}$`)
-)
-
-// ValidDigest reports whether text is "sha256:" followed by 64 hex digits.
-func ValidDigest(text string) bool { return imageDigest.MatchString(text) }
-
-// ParseImageRef parses an image reference. It strips default prefixes, so that app, localhost/app (Podman) and
-// docker.io/library/app (Docker) refer to the same image in the cluster.
-func ParseImageRef(text string) (ImageRef, error) {
-	var r ImageRef
-	rest, digest, digested := strings.Cut(strings.TrimPrefix(text, "docker://"), "@")
-	r.Name = rest
-	r.Digest = digest
-	if at := strings.LastIndexByte(rest, ':'); at > strings.LastIndexByte(rest, '/') {
-		r.Name, r.Tag = rest[:at], rest[at+1:]
-	} else if !digested {
-		r.Tag = "latest"
-	}
-	defaultPrefixes := []string{
-		"localhost/", "docker.io/library/", "index.docker.io/library/", "docker.io/", "index.docker.io/",
-	}
-	for _, p := range defaultPrefixes {
-		if cut, ok := strings.CutPrefix(r.Name, p); ok {
-			r.Name = cut
-			break
-		}
-	}
-	switch {
-	case len(text) > 512 || !imageName.MatchString(r.Name):
-		return r, fmt.Errorf("invalid image name %.100q: use a name such as app:1 or ghcr.io/owner/app:1", text)
-	case digested && !ValidDigest(r.Digest):
-		return r, fmt.Errorf("invalid image name %.100q: @ must be followed by a digest (sha256:…)", text)
-	case r.Tag != "" && !imageTag.MatchString(r.Tag), r.Tag == "" && !digested:
-		return r, fmt.Errorf("invalid tag in image name %.100q", text)
-	}
-	return r, nil
-}
-
-// Tagged returns the name and tag, without the digest.
-func (r ImageRef) Tagged() string {
-	if r.Tag == "" {
-		return r.Name
-	}
-	return r.Name + ":" + r.Tag
-}
-
-// Host returns the registry host, which defaults to docker.io.
-func (r ImageRef) Host() string {
-	first, _, more := strings.Cut(r.Name, "/")
-	if more && strings.ContainsAny(first, ".:") {
-		return first
-	}
-	return "docker.io"
-}
-
-// RegistrySecret returns the name of the secret that holds a registry's credentials (USER:PASSWORD), such as
-// registry-ghcr.io or registry-10.0.0.5_5000.
-func RegistrySecret(host string) string { return "registry-" + strings.ReplaceAll(host, ":", "_") }
-
 // PullsWith reports whether any instance in the plan pulls its image from the registry that the secret is for. The
 // registries function returns the registries of an image.
 func (p Plan) PullsWith(secret string, registries func(ImageRef) []string) bool {
 	return slices.ContainsFunc(p.Instances, func(i Instance) bool {
 		return slices.ContainsFunc(i.Spec.Images(), func(image string) bool {
-			r, err := ParseImageRef(image)
-			usesSecret := func(host string) bool { return RegistrySecret(host) == secret }
-			return err == nil && slices.ContainsFunc(registries(r), usesSecret)
+			r, err := imageref.Parse(image)
+			usesSecret := func(host string) bool { return imageref.RegistrySecret(host) == secret }
+			return err == nil && slices.ContainsFunc(registries(ImageRef(r)), usesSecret)
 		})
 	})
-}
-
-// localPrefix is the prefix of the image names that Piccolo creates in a node's Podman.
-const localPrefix = "piccolo.internal/"
-
-// LocalImage returns the Podman name of an image that is pinned by digest. Different digests get different names,
-// regardless of the tag. A reference without a digest is returned unchanged.
-func LocalImage(ref string) string {
-	r, err := ParseImageRef(ref)
-	if err != nil || r.Digest == "" {
-		return ref
-	}
-	tag := r.Tag[:min(len(r.Tag), 100)]
-	if tag != "" {
-		tag += "-"
-	}
-	return localPrefix + localPath(r.Name) + ":" + tag + strings.TrimPrefix(r.Digest, "sha256:")[:12]
-}
-
-// LocalMark returns the extra Podman name that marks an image that Piccolo pulled under its original name. Images
-// without the mark do not belong to Piccolo.
-func LocalMark(ref string) string {
-	r, err := ParseImageRef(ref)
-	if err != nil {
-		return ""
-	}
-	tag := r.Tag
-	if tag == "" {
-		tag = strings.TrimPrefix(r.Digest, "sha256:")[:12]
-	}
-	return localPrefix + "fetched/" + localPath(r.Name) + ":" + tag
-}
-
-// IsLocalImage reports whether Piccolo created the given Podman image name.
-func IsLocalImage(name string) bool { return strings.HasPrefix(name, localPrefix) }
-
-func localPath(name string) string {
-	return strings.ToLower(strings.ReplaceAll(name, ":", "_"))
 }
 
 // WithImages returns the app with each image known to the cluster pinned by digest, and with constraints that exclude
@@ -207,7 +98,7 @@ func (a App) WithImages(find func(ref string) (Image, bool), nodes []string) (Ap
 	for n, s := range services {
 		var ownArchs []string
 		spec := s.Spec.MapImages(func(image string) string {
-			r, err := ParseImageRef(image)
+			r, err := imageref.Parse(image)
 			if err != nil || r.Digest != "" {
 				return image
 			}
@@ -245,7 +136,7 @@ func (a App) LooseImages() []string {
 	var out []string
 	for _, s := range a.Services {
 		for _, text := range s.Spec.Images() {
-			r, err := ParseImageRef(text)
+			r, err := imageref.Parse(text)
 			local := s.Spec.PullPolicy == PullNever || strings.HasPrefix(text, "localhost/")
 			if err == nil && r.Digest == "" && !local && !slices.Contains(out, text) {
 				out = append(out, text)

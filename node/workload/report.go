@@ -1,12 +1,14 @@
 package workload
 
 import (
+	"cmp"
 	"encoding/json"
 	"net"
 	"slices"
 	"strconv"
 	"time"
 
+	"piccolo.io/piccolo/node/workload/sshhint"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -111,6 +113,19 @@ const AlertUpdateFailed = "UpdateFailed"
 
 // AlertMasterMissing is the kind and the ID of the alert for a cluster with too few masters.
 const AlertMasterMissing = "MasterMissing"
+
+// LostNodeAlert returns the alert for a node that no master can reach.
+func LostNodeAlert(n topology.Node) Alert {
+	inspect := sshhint.Command(cmp.Or(n.IP, n.Name), "systemctl", "status", "piccolo")
+	return Alert{
+		ID:       AlertNodeLost + "-" + n.ID,
+		Kind:     AlertNodeLost,
+		Node:     n.ID,
+		Severity: SeverityError,
+		Message:  n.Name + " is lost: no master can reach it",
+		Hint:     "check its power, cable and Wi-Fi; if it is on, run " + inspect,
+	}
+}
 
 // Report is the observed state of one node. It is sent whenever it changes. Live usage is sent with the heartbeat
 // instead.

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/scripts/lab"
 )
 
@@ -208,7 +208,7 @@ func TestMoveWithPrivateImage(t *testing.T) {
 		b.WriteFile("/etc/containers/registries.conf.d/lab.conf", fmt.Sprintf("[[registry]]\nlocation = %q\ninsecure = true\n", host))
 		b.Exec("systemctl", "stop", "podman.service") // it reads the file when it starts
 	}
-	secret := workload.RegistrySecret(host)
+	secret := imageref.RegistrySecret(host)
 	c.expectWith(one, "reader:hunter2", ok(), "piccolo", "secret", "create", secret, "-")
 	one.Exec("mkdir", "-p", "/srv/notes")
 	one.WriteFile("/srv/notes/compose.yaml", strings.Replace(notesApp, "localhost", host, 1))

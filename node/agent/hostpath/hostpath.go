@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/sshhint"
 )
 
 // MissingError explains why an instance must wait for its data.
@@ -89,7 +90,7 @@ func New(opts Options) *Paths {
 	opts.Proc = cmp.Or(opts.Proc, "/proc")
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	if opts.Host == nil {
-		opts.Host = func() string { return workload.AnyHost }
+		opts.Host = func() string { return sshhint.AnyHost }
 	}
 	if opts.Cleared == nil {
 		opts.Cleared = []string{"/tmp", "/var/tmp", "/run"}
@@ -225,7 +226,7 @@ func (p *Paths) check(i workload.Instance, volumes map[string]string) error {
 			return s.gone(p.opts.Host())
 		case s.volume == "" && i.DataOn != "":
 			return missing("%s was on removed node %s: copy it to %s, or run %s to start with an empty directory",
-				s.path, i.DataOn, p.opts.Host(), workload.SSHCommand(p.opts.Host(), "mkdir", "-p", s.path))
+				s.path, i.DataOn, p.opts.Host(), sshhint.Command(p.opts.Host(), "mkdir", "-p", s.path))
 		}
 	}
 	p.remember(found)
@@ -286,7 +287,7 @@ func (p *Paths) exists(s source, path string, volumes map[string]string) (bool, 
 			return there, err
 		}
 		return false, missing("the files of volume %s are missing: mount their disk, or run %s to start with an empty volume",
-			s.volume, workload.SSHCommand(p.opts.Host(), "mkdir", "-p", dir))
+			s.volume, sshhint.Command(p.opts.Host(), "mkdir", "-p", dir))
 	}
 	_, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -470,8 +471,8 @@ func (s source) key() string {
 func (s source) gone(host string) error {
 	if s.volume != "" {
 		return missing("volume %s is missing: run %s to start with an empty volume",
-			s.volume, workload.SSHCommand(host, "podman", "volume", "create", s.volume))
+			s.volume, sshhint.Command(host, "podman", "volume", "create", s.volume))
 	}
 	return missing("%s is missing: mount its disk, or run %s to start with an empty directory",
-		s.path, workload.SSHCommand(host, "mkdir", "-p", s.path))
+		s.path, sshhint.Command(host, "mkdir", "-p", s.path))
 }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/sshhint"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -221,7 +222,7 @@ func (w *Runner) networks(ctx context.Context, i workload.Instance) (map[string]
 			}
 			if err != nil && held != "" {
 				return nil, fmt.Errorf("network %s overlaps %s and has leftover containers; if you do not need them, run %s",
-					held, want.Name, workload.SSHCommand(w.host(), "podman", "network", "rm", "-f", held))
+					held, want.Name, sshhint.Command(w.host(), "podman", "network", "rm", "-f", held))
 			}
 		}
 		if err != nil {

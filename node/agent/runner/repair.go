@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/sshhint"
 )
 
 // Recreate replaces the container with the given ID, if it still exists. reason becomes the instance's status reason.
@@ -30,7 +31,7 @@ func (w *Runner) showImpaired(u *unit, s *workload.InstanceStatus) {
 			reason = max(reason, reasons[s.Container])
 		}
 		if s.Paused {
-			reason = "paused outside Piccolo; run " + workload.SSHCommand(w.host(), "podman", "unpause", u.ctr.Name)
+			reason = "paused outside Piccolo; run " + sshhint.Command(w.host(), "podman", "unpause", u.ctr.Name)
 		}
 	}
 	if impaired := reason != ""; impaired != u.impaired {

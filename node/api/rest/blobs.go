@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/pki"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -143,7 +143,7 @@ func (h *BlobsHandler) admit(r *http.Request) error {
 
 func (h *BlobsHandler) blob(w http.ResponseWriter, r *http.Request) {
 	digest := r.PathValue("digest")
-	if !workload.ValidDigest(digest) {
+	if !imageref.ValidDigest(digest) {
 		writeError(w, r, api.Invalidf("invalid digest %q: must be sha256: followed by 64 hex digits",
 			topology.Shorten(digest)))
 		return

@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -23,7 +24,7 @@ var errSuperseded = errors.New("the app has changed")
 // the same content as the others.
 func (m *manager) pinImages(app workload.App) (workload.App, error) {
 	return mapImages(app, func(image string) (string, error) {
-		ref, err := workload.ParseImageRef(image)
+		ref, err := imageref.Parse(image)
 		i, known := m.h.Images().FindImage(ref.Tagged())
 		if err != nil || ref.Digest != "" || !known || i.Registry != "" {
 			return image, nil
@@ -66,7 +67,7 @@ func (m *manager) imageUsers(digest string) (out []string) {
 // childName returns the name in a child of an image that is pinned by digest, such as
 // parent.internal/shop:2-0123456789ab. It depends on the content, so sending an image moves none of the child's tags.
 func childName(pinned string) string {
-	_, name, _ := strings.Cut(workload.LocalImage(pinned), "/")
+	_, name, _ := strings.Cut(imageref.Local(pinned), "/")
 	return "parent.internal/" + name
 }
 

@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
@@ -80,7 +81,7 @@ func Start(t *testing.T, features ...func(*feature.Host)) *Cluster {
 		Store: member, CA: c.CA, Self: c.Main.ID, ClusterID: clusterID, Seed: c.seed(), Prober: &c.mesh,
 		Publisher: wiring.Publisher{Hub: c.Hub, Now: c.Now, Check: c.published},
 		Secrets:   func() (workload.Secrets, error) { return workload.Secrets{}, nil }, OnImages: func() {},
-		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
+		Registries: func(r imageref.Ref) []string { return []string{r.Host()} },
 		Now:        c.Now, Logger: c.logger,
 	})
 	c.Must(err)

@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 )
 
 // Options configures Files. All fields are required.
@@ -51,7 +52,7 @@ type Options struct {
 	// Containers lists all containers on this machine, as described by their labels (see workload.Labelled).
 	Containers func(ctx context.Context) ([]workload.Instance, error)
 	// Registries returns the hosts that an image is pulled from.
-	Registries func(workload.ImageRef) []string
+	Registries func(imageref.Ref) []string
 	// Tell notifies the user of a damaged copy. It must not block.
 	Tell   func(kind, message string)
 	Logger *slog.Logger
@@ -433,9 +434,9 @@ func (f *Files) gather(ctx context.Context) error {
 	uses := websiteFiles(hosts)
 	for _, i := range instances {
 		for _, image := range i.Spec.Images() {
-			if r, err := workload.ParseImageRef(image); err == nil {
+			if r, err := imageref.Parse(image); err == nil {
 				for _, host := range f.opts.Registries(r) {
-					names[credentials(workload.RegistrySecret(host)).entry()] = true
+					names[credentials(imageref.RegistrySecret(host)).entry()] = true
 				}
 			}
 		}

@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature/files/sealedfiles"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 )
 
 // fakeMaster is a master that gives files; asked counts.
@@ -66,7 +67,7 @@ func (b *board) boot(t *testing.T, disk string) {
 			return nil
 		},
 		Older:      func() bool { return b.older },
-		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
+		Registries: func(r imageref.Ref) []string { return []string{r.Host()} },
 		Containers: func(context.Context) ([]workload.Instance, error) { return b.boxes, nil },
 		Tell:       func(kind, message string) { b.said = append(b.said, kind+" "+message) },
 	})

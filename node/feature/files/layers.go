@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 )
 
 func (u fileUse) layered() bool { return u.Layers("") != "" }
@@ -78,7 +79,7 @@ func (f *Files) unpackLayers(ctx context.Context, u fileUse, dir string) error {
 }
 
 func (f *Files) addLayer(ctx context.Context, x *extractor, digest string) error {
-	if !workload.ValidDigest(digest) {
+	if !imageref.ValidDigest(digest) {
 		return fmt.Errorf("invalid layer %.80q", digest)
 	}
 	defer f.opts.Hold(digest)()

@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"
 )
@@ -80,7 +81,7 @@ func (s *imageSurvey) localImages() (images []string) {
 				if !neverPulled && !strings.HasPrefix(image, "localhost/") {
 					continue
 				}
-				ref, err := workload.ParseImageRef(image)
+				ref, err := imageref.Parse(image)
 				if err != nil {
 					continue
 				}

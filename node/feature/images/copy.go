@@ -18,6 +18,7 @@ import (
 
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -104,7 +105,7 @@ func verified(files [][]byte, digest string, want podman.Platform) (out copiedMa
 // no node has the image.
 func (l *Local) fromNode(
 	ctx context.Context,
-	r workload.ImageRef,
+	r imageref.Ref,
 	ref string,
 	o podman.PullOptions,
 	want podman.Platform,
@@ -150,7 +151,7 @@ func (l *Local) fromNode(
 	}
 	received()
 	root, _ := json.Marshal(m) // cannot fail
-	return l.load(ctx, ref, workload.LocalImage(ref), &registry{
+	return l.load(ctx, ref, imageref.Local(ref), &registry{
 		store: store, held: true, root: sumOf(root), fetch: func(context.Context, string) error { return nil },
 		manifest: func(context.Context, string) ([]byte, error) { return root, nil },
 	}, o, progress)

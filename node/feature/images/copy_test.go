@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -111,7 +111,7 @@ func TestCopyFromNode(t *testing.T) {
 				if !errors.Is(err, podman.ErrNoRegistry) || !strings.Contains(err.Error(), c.want) || len(r.engine.all()) > 0 {
 					t.Errorf("names %v, error %v, want %q", r.engine.all(), err, c.want)
 				}
-			case err != nil || !slices.Equal(r.engine.all(), []string{workload.LocalImage(ref)}) || len(r.engine.pulled) != 1:
+			case err != nil || !slices.Equal(r.engine.all(), []string{imageref.Local(ref)}) || len(r.engine.pulled) != 1:
 				t.Errorf("names %v, pulls %v, error %v", r.engine.all(), r.engine.pulled, err)
 			}
 		})
@@ -149,7 +149,7 @@ func TestPodman6DefaultsAndDropInsAreRead(t *testing.T) {
 	if a := got.Aliases; err != nil || len(a) != 3 || a["a"] != "vendor.example/a" || a["b"] != "vendor.example/b" || a["c"] != "own.example/c" {
 		t.Errorf("got %v, %v", a, err)
 	}
-	if _, err := origin.unrestricted(workload.ImageRef{Name: "a", Tag: "1", Digest: sumOf(nil)}); err == nil {
+	if _, err := origin.unrestricted(imageref.Ref{Name: "a", Tag: "1", Digest: sumOf(nil)}); err == nil {
 		t.Error("the distribution's policy is ignored")
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 )
 
 // manifest holds the fields shared by OCI and Docker manifests and indexes.
@@ -90,7 +91,7 @@ func (d describer) add(digest string, size int64) error {
 	if slices.ContainsFunc(d.out.Blobs, func(b workload.Blob) bool { return b.Digest == digest }) {
 		return nil
 	}
-	if !workload.ValidDigest(digest) || size < 0 {
+	if !imageref.ValidDigest(digest) || size < 0 {
 		return fmt.Errorf("blob %.80q of %d bytes is not valid", digest, size)
 	}
 	if len(d.out.Blobs) >= workload.MaxImageBlobs {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -42,7 +43,7 @@ type LocalOptions struct {
 	// Login returns the credentials for a registry, or empty strings if there are none.
 	Login func(ctx context.Context, host string) (user, password string, err error)
 	// Registries returns the hosts that an image is pulled from.
-	Registries func(workload.ImageRef) []string
+	Registries func(imageref.Ref) []string
 	// Sharing returns nil unless the layers of a registry's image should be shared with neighbors. Origin then reaches
 	// the registry.
 	Sharing func(ref string) NearFunc
@@ -60,7 +61,7 @@ type LocalOptions struct {
 }
 
 // Local loads images into this node's Podman, from the cluster or from their registries. A reference with a digest
-// identifies exact content; workload.LocalImage gives its name in Podman.
+// identifies exact content; imageref.Local gives its name in Podman.
 type Local struct {
 	opts LocalOptions
 	// unused records when Prune first found each name unused.
@@ -79,7 +80,7 @@ func NewLocal(o LocalOptions) *Local {
 
 // Image returns the local image for ref. Errors come from the engine.
 func (l *Local) Image(ctx context.Context, ref string) (podman.Image, error) {
-	name := workload.LocalImage(ref)
+	name := imageref.Local(ref)
 	image, err := l.opts.Engine.Image(ctx, name)
 	if name == ref || !errors.Is(err, podman.ErrImageNotFound) {
 		return image, err
@@ -99,7 +100,7 @@ func (l *Local) Pull(
 	if progress == nil {
 		progress = func(string) {}
 	}
-	r, err := workload.ParseImageRef(ref)
+	r, err := imageref.Parse(ref)
 	if err != nil {
 		return podman.Image{}, fmt.Errorf("pull image: %w: %w", podman.ErrBadSpec, err)
 	}
@@ -144,7 +145,7 @@ func (l *Local) Pull(
 func (l *Local) download(
 	ctx context.Context,
 	ref string,
-	r workload.ImageRef,
+	r imageref.Ref,
 	o podman.PullOptions,
 	want podman.Platform,
 	progress func(string),
@@ -178,8 +179,8 @@ func (l *Local) download(
 }
 
 // wasPushed reports whether the masters list r as an image that a user has pushed.
-func (l *Local) wasPushed(ctx context.Context, r workload.ImageRef) bool {
-	listed, found, _ := l.resolve(ctx, workload.ImageRef{Name: r.Name, Tag: r.Tag}) // not found after an error
+func (l *Local) wasPushed(ctx context.Context, r imageref.Ref) bool {
+	listed, found, _ := l.resolve(ctx, imageref.Ref{Name: r.Name, Tag: r.Tag}) // not found after an error
 	return found && listed.Registry == "" && (r.Digest == "" || r.Digest == listed.Digest)
 }
 
@@ -188,7 +189,7 @@ func (l *Local) wasPushed(ctx context.Context, r workload.ImageRef) bool {
 func (l *Local) fromOrigin(
 	ctx context.Context,
 	ref string,
-	r workload.ImageRef,
+	r imageref.Ref,
 	o podman.PullOptions,
 	want podman.Platform,
 	progress func(string),
@@ -243,7 +244,7 @@ func (l *Local) fromOrigin(
 }
 
 // resolve looks up a reference in the cluster. A reference with a digest resolves without a master.
-func (l *Local) resolve(ctx context.Context, r workload.ImageRef) (i workload.Image, found bool, err error) {
+func (l *Local) resolve(ctx context.Context, r imageref.Ref) (i workload.Image, found bool, err error) {
 	if r.Digest != "" {
 		return workload.Image{Ref: r.Tagged(), Digest: r.Digest}, true, nil
 	}
@@ -302,7 +303,7 @@ func (l *Local) provide(
 		}
 		return podman.Image{}, wrongPlatform(ref, are, want)
 	}
-	return l.load(ctx, ref, workload.LocalImage(i.Ref+"@"+i.Digest), g, o, progress)
+	return l.load(ctx, ref, imageref.Local(i.Ref+"@"+i.Digest), g, o, progress)
 }
 
 // load makes Podman pull the image ref from g, and gives it the local name. Layers that Podman already
@@ -332,7 +333,7 @@ func (l *Local) load(
 		}
 		return image, fmt.Errorf("fetch image %s: %w", ref, err)
 	}
-	if err = l.opts.Engine.Tag(ctx, image.ID, name); err == nil && workload.LocalImage(ref) == ref {
+	if err = l.opts.Engine.Tag(ctx, image.ID, name); err == nil && imageref.Local(ref) == ref {
 		err = l.claim(ctx, image.ID, ref)
 	}
 	if err = errors.Join(err, l.opts.Engine.RemoveImage(ctx, lent)); err != nil {
@@ -343,7 +344,7 @@ func (l *Local) load(
 
 // claim tags an image with ref and with a marker tag showing that Piccolo added it.
 func (l *Local) claim(ctx context.Context, id, ref string) error {
-	return errors.Join(l.opts.Engine.Tag(ctx, id, ref), l.opts.Engine.Tag(ctx, id, workload.LocalMark(ref)))
+	return errors.Join(l.opts.Engine.Tag(ctx, id, ref), l.opts.Engine.Tag(ctx, id, imageref.LocalMark(ref)))
 }
 
 func readPlatforms(digest string, read func(digest string) ([]byte, error)) ([]podman.Platform, error) {
@@ -386,7 +387,7 @@ func hasDigest(before []podman.Image, id, name string) bool {
 
 // fromRegistry makes Podman pull an image from its registry.
 func (l *Local) fromRegistry(
-	ctx context.Context, ref string, r workload.ImageRef, o podman.PullOptions, progress func(string),
+	ctx context.Context, ref string, r imageref.Ref, o podman.PullOptions, progress func(string),
 ) (podman.Image, error) {
 	before, unlisted := l.opts.Engine.Images(ctx)
 	if unlisted != nil && !errors.Is(unlisted, podman.ErrRejected) {
@@ -407,7 +408,7 @@ func (l *Local) fromRegistry(
 	if err != nil {
 		return image, err
 	}
-	if name := workload.LocalImage(ref); name != ref {
+	if name := imageref.Local(ref); name != ref {
 		err = l.opts.Engine.Tag(ctx, image.ID, name)
 		if err == nil && unlisted == nil && !hasDigest(before, image.ID, registryRef(ref)) {
 			// The digest reference is hidden from listings and would keep the image forever.
@@ -417,7 +418,7 @@ func (l *Local) fromRegistry(
 	}
 	// Mark only a new image: one that may have existed before belongs to the user.
 	if unlisted == nil && !slices.ContainsFunc(before, func(b podman.Image) bool { return b.ID == image.ID }) {
-		err = l.opts.Engine.Tag(ctx, image.ID, workload.LocalMark(ref))
+		err = l.opts.Engine.Tag(ctx, image.ID, imageref.LocalMark(ref))
 	}
 	return image, err
 }
@@ -435,15 +436,15 @@ func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (
 	}
 	wanted := map[string]bool{}
 	for _, r := range refs {
-		wanted[workload.LocalImage(r)] = true
-		wanted[workload.LocalMark(r)] = true
+		wanted[imageref.Local(r)] = true
+		wanted[imageref.LocalMark(r)] = true
 	}
 	now := l.opts.Now()
 	seen := map[string]time.Time{}
 	var errs error
 	for _, i := range images {
 		for _, name := range i.Names {
-			if !workload.IsLocalImage(name) && !lentName.MatchString(name) || wanted[name] {
+			if !imageref.IsLocal(name) && !lentName.MatchString(name) || wanted[name] {
 				continue
 			}
 			since, known := l.unused[name]
@@ -472,7 +473,7 @@ func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (
 // corrupt. It does not remove an image that another container uses, or a tag that the user added. A digest can
 // always be pulled again.
 func (l *Local) repair(ctx context.Context, ref string, policy podman.PullPolicy, progress func(string)) (bool, error) {
-	name := workload.LocalImage(ref)
+	name := imageref.Local(ref)
 	damage := l.opts.Engine.CheckImageWithProgress(ctx, name, progress)
 	if errors.Is(damage, podman.ErrImageNotFound) && name != ref { // the pull did not get as far as the tag
 		name = registryRef(ref)
@@ -482,8 +483,8 @@ func (l *Local) repair(ctx context.Context, ref string, policy podman.PullPolicy
 		return false, nil // the pull reports any other error
 	}
 	names := []string{name}
-	if !workload.IsLocalImage(workload.LocalImage(ref)) {
-		mark := workload.LocalMark(ref)
+	if !imageref.IsLocal(imageref.Local(ref)) {
+		mark := imageref.LocalMark(ref)
 		_, err := l.opts.Engine.Image(ctx, mark)
 		if policy == podman.PullNever || errors.Is(err, podman.ErrImageNotFound) {
 			return true, fmt.Errorf("%w; piccolo did not pull this image and will not remove it: load it again", damage)
@@ -526,13 +527,13 @@ func (l *Local) repairOthers(ctx context.Context, progress func(string)) {
 	all, err := l.opts.Engine.Images(ctx)
 	if err != nil { // newer Podman versions list nothing if any image lacks a layer
 		for _, ref := range l.opts.Known(ctx) {
-			if name := workload.LocalImage(ref); workload.IsLocalImage(name) {
+			if name := imageref.Local(ref); imageref.IsLocal(name) {
 				all = append(all, podman.Image{Names: []string{name}})
 			}
 		}
 	}
 	for _, i := range all {
-		names := slices.DeleteFunc(slices.Clone(i.Names), func(n string) bool { return !workload.IsLocalImage(n) })
+		names := slices.DeleteFunc(slices.Clone(i.Names), func(n string) bool { return !imageref.IsLocal(n) })
 		if len(names) == 0 {
 			continue
 		}
@@ -552,7 +553,7 @@ func (l *Local) repairOthers(ctx context.Context, progress func(string)) {
 func (l *Local) unname(ctx context.Context, i podman.Image, name string) (bool, error) {
 	names := []string{name}
 	for _, own := range i.Names {
-		if !workload.IsLocalImage(own) && workload.LocalMark(own) == name {
+		if !imageref.IsLocal(own) && imageref.LocalMark(own) == name {
 			names = append([]string{own}, names...) // remove the marker last: it records ownership
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/random"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -81,7 +82,7 @@ func newRig(t *testing.T) *rig {
 		},
 		Sharing:    func(string) NearFunc { return nil },
 		Known:      func(context.Context) []string { return r.known },
-		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
+		Registries: func(r imageref.Ref) []string { return []string{r.Host()} },
 		Login: func(_ context.Context, host string) (string, string, error) {
 			if host == "ghcr.io" {
 				return "eve", "hunter2", nil
@@ -100,7 +101,7 @@ func TestPushedImageIsPulledByDigestOrName(t *testing.T) {
 	got, err := r.Pull(t.Context(), ref, podman.PullOptions{}, nil)
 	must(t, err)
 	id, _ := image.ConfigName()
-	want := workload.LocalImage(ref)
+	want := imageref.Local(ref)
 	if got.ID != id.Hex || !slices.Equal(r.engine.all(), []string{want}) {
 		t.Errorf("%+v under %v", got, r.engine.all())
 	}
@@ -116,7 +117,7 @@ func TestPushedImageIsPulledByDigestOrName(t *testing.T) {
 	r.index["app:1"] = i
 	_, err = r.Pull(t.Context(), "app:1", podman.PullOptions{}, nil)
 	must(t, err)
-	if got := r.engine.all(); !slices.Equal(got, []string{"localhost/app:1", want, workload.LocalMark("app:1")}) {
+	if got := r.engine.all(); !slices.Equal(got, []string{"localhost/app:1", want, imageref.LocalMark("app:1")}) {
 		t.Errorf("names %v", got)
 	}
 }
@@ -267,7 +268,7 @@ func TestOnlyDamagedImagesArePulledAgain(t *testing.T) {
 		t.Errorf("two: %d, %v, damaged %v", n, err, r.engine.damaged)
 	}
 	other := "db:1@" + digestOf([]byte("other"))
-	r.engine.images["4"], r.engine.names[workload.LocalImage(other)] = podman.Image{ID: "4"}, "4"
+	r.engine.images["4"], r.engine.names[imageref.Local(other)] = podman.Image{ID: "4"}, "4"
 	r.known, r.engine.blind = []string{ref, other}, true
 	r.engine.damaged["4"], r.engine.damaged[id.Hex] = true, true
 	if n, err := pull(ref, true); n != 1 || err != nil || r.engine.damaged["4"] {
@@ -313,7 +314,7 @@ func TestPruneRemovesOnlyPiccolosUnusedImages(t *testing.T) {
 	}
 	r.clock.pass(time.Hour)
 	prune(ref)
-	want := []string{"localhost/mine:1", workload.LocalImage(ref)}
+	want := []string{"localhost/mine:1", imageref.Local(ref)}
 	for n, name := range r.engine.all() {
 		if strings.Contains(name, "used") {
 			continue // a container has it

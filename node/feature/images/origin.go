@@ -22,6 +22,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -41,7 +42,7 @@ type Origin struct {
 // Resolve returns the digest and platforms of a tagged image. It does not retry and times out after five seconds. The
 // error matches ErrNotFound if the registry has no such image. If the tag still points to r.Digest, the result has no
 // platforms: Resolve skips the manifest download, which Docker Hub counts as a pull.
-func (o Origin) Resolve(ctx context.Context, r workload.ImageRef) (workload.Image, error) {
+func (o Origin) Resolve(ctx context.Context, r imageref.Ref) (workload.Image, error) {
 	out := workload.Image{Ref: r.Tagged(), Registry: r.Host(), Platforms: []string{}, Blobs: []workload.Blob{}}
 	ctx, cancel := context.WithTimeout(ctx, originTime)
 	defer cancel()
@@ -52,7 +53,7 @@ func (o Origin) Resolve(ctx context.Context, r workload.ImageRef) (workload.Imag
 }
 
 // places returns the sources of an image, in Podman's order. version is ":TAG" or "@DIGEST".
-func (o Origin) places(r workload.ImageRef, version string) ([]podman.Source, error) {
+func (o Origin) places(r imageref.Ref, version string) ([]podman.Source, error) {
 	conf, err := readRegistries(o.Config)
 	if err != nil {
 		return nil, err
@@ -64,7 +65,7 @@ func (o Origin) places(r workload.ImageRef, version string) ([]podman.Source, er
 	return podman.Sources(o.Config, strings.TrimSuffix(full, ":"+r.Tag)+version)
 }
 
-func (o Origin) resolve(ctx context.Context, r workload.ImageRef, out *workload.Image) error {
+func (o Origin) resolve(ctx context.Context, r imageref.Ref, out *workload.Image) error {
 	places, err := o.places(r, ":"+r.Tag)
 	if err != nil {
 		return err

@@ -27,6 +27,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/scripts/budget"
 )
 
@@ -71,7 +72,7 @@ func TestNameResolvesAtARegistryWithTLSAndLogin(t *testing.T) {
 	must(t, remote.WriteIndex(tag("both"), index, options...))
 	must(t, remote.Write(tag("arm"), arm, options...))
 	resolve := func(tag string) (workload.Image, error) {
-		r, err := workload.ParseImageRef(host + "/app:" + tag)
+		r, err := imageref.Parse(host + "/app:" + tag)
 		must(t, err)
 		return origin.Resolve(t.Context(), r)
 	}
@@ -96,7 +97,7 @@ func TestNameResolvesAtARegistryWithTLSAndLogin(t *testing.T) {
 		t.Errorf("no such tag: %v", err)
 	}
 	must(t, remote.Write(tag("arm").Repo("a").Tag("1"), arm, options...))
-	short, err := workload.ParseImageRef(host + "/a:1")
+	short, err := imageref.Parse(host + "/a:1")
 	must(t, err)
 	if got, err = origin.Resolve(t.Context(), short); err != nil || got.Digest != digest.String() {
 		t.Errorf("a name of one letter: %+v, %v", got, err)
@@ -113,7 +114,7 @@ func TestNameResolvesAtARegistryWithTLSAndLogin(t *testing.T) {
 	}
 	plain := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s %s without TLS", r.Method, r.URL) }))
 	defer plain.Close()
-	bare, err := workload.ParseImageRef(strings.TrimPrefix(plain.URL, "http://") + "/app:arm")
+	bare, err := imageref.Parse(strings.TrimPrefix(plain.URL, "http://") + "/app:arm")
 	must(t, err)
 	if _, err = (Origin{Config: origin.Config, Login: func(context.Context, string) (string, string, error) { return "eve", "hunter2", nil }}).Resolve(t.Context(), bare); err == nil {
 		t.Error("a registry without TLS was asked")
@@ -133,7 +134,7 @@ func TestUnchangedTagCostsNoPull(t *testing.T) {
 	host, origin, server := shop(t)
 	tag, err := name.NewTag(host + "/app:1")
 	must(t, err)
-	r, err := workload.ParseImageRef(tag.String())
+	r, err := imageref.Parse(tag.String())
 	must(t, err)
 	var pulls atomic.Int64
 	origin.Proxy = func(r *http.Request) (*url.URL, error) {
@@ -184,7 +185,7 @@ func TestMirrorIsTriedBeforeTheRegistry(t *testing.T) {
 	}
 	must(t, os.WriteFile(filepath.Join(origin.Config, "registries.conf"), fmt.Appendf(nil,
 		"[[registry]]\nlocation = %q\n[[registry.mirror]]\nlocation = %q\ninsecure = true\n", host, strings.TrimPrefix(mirror.URL, "http://")), 0o600))
-	r, err := workload.ParseImageRef(host + "/app:1")
+	r, err := imageref.Parse(host + "/app:1")
 	must(t, err)
 	if got, err := origin.Resolve(t.Context(), r); err != nil || asked == 0 || got.Registry != host || !slices.Equal(got.Platforms, []string{"linux/arm64"}) {
 		t.Errorf("the mirror was asked %d times: %+v, %v", asked, got, err)
@@ -207,7 +208,7 @@ func TestReplacementRegistryGetsOnlyItsOwnLogin(t *testing.T) {
 	origin := Origin{Config: t.TempDir(), Login: func(_ context.Context, of string) (string, string, error) { return logins[of], "hunter2", nil }}
 	must(t, os.WriteFile(filepath.Join(origin.Config, "registries.conf"), fmt.Appendf(nil,
 		"[[registry]]\nprefix = \"reg.lan\"\nlocation = %q\ninsecure = true\n", host), 0o600))
-	r, err := workload.ParseImageRef("reg.lan/app:1")
+	r, err := imageref.Parse("reg.lan/app:1")
 	must(t, err)
 	if _, err := origin.Resolve(t.Context(), r); err == nil || !strings.Contains(err.Error(), "access denied") || len(sent) > 0 {
 		t.Errorf("without a login of its own: %v; it was sent that of %q", err, sent)
@@ -224,7 +225,7 @@ func TestShortNamesAreCompletedAsInPodman(t *testing.T) {
 		t.Helper()
 		c, err := readRegistries(dir)
 		must(t, err)
-		r, err := workload.ParseImageRef(text)
+		r, err := imageref.Parse(text)
 		must(t, err)
 		out, err := c.full(r)
 		if err != nil {
@@ -276,7 +277,7 @@ pull-from-mirror = "digest-only"
 		"redis@" + digest:              {"mirror.lan", "exact.lan", "docker.io"},
 		"ghcr.io/x/y:1":                {"ghcr.io"},
 	} {
-		r, err := workload.ParseImageRef(ref)
+		r, err := imageref.Parse(ref)
 		must(t, err)
 		if got := config.Hosts(r); !slices.Equal(got, want) {
 			t.Errorf("%s is pulled from %v, want %v", ref, got, want)
@@ -286,7 +287,7 @@ pull-from-mirror = "digest-only"
 		t.Errorf("the unchanged file was parsed %d more times", again)
 	}
 
-	r, err := workload.ParseImageRef("ghcr.io/x/y:1")
+	r, err := imageref.Parse("ghcr.io/x/y:1")
 	must(t, err)
 	dropIn := filepath.Join(dir, "registries.conf.d", "own.conf")
 	must(t, os.Mkdir(filepath.Dir(dropIn), 0o700))
@@ -312,7 +313,7 @@ func TestRetryAfterIsReportedWithoutARetry(t *testing.T) {
 			w.WriteHeader(http.StatusTooManyRequests)
 		}
 	})
-	_, err := origin.Resolve(t.Context(), workload.ImageRef{Name: host + "/web", Tag: "1", Digest: "sha256:0"})
+	_, err := origin.Resolve(t.Context(), imageref.Ref{Name: host + "/web", Tag: "1", Digest: "sha256:0"})
 	if retry, ok := errors.AsType[*RetryError](err); !ok || retry.After.Hours() != 1 || methods.Load() != "HEAD" {
 		t.Errorf("got %v after the requests %s, want a delay of an hour after one HEAD", err, methods.Load())
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/BurntSushi/toml"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -73,7 +73,7 @@ type RegistryConfig struct {
 
 // Hosts returns the hosts that Podman contacts for an image: the mirrors, and the registry or its configured
 // replacement.
-func (c *RegistryConfig) Hosts(r workload.ImageRef) []string {
+func (c *RegistryConfig) Hosts(r imageref.Ref) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	files, err := configFiles(c.Dir) // modification times would miss edits on a board without a clock
@@ -99,7 +99,7 @@ func (c *RegistryConfig) Hosts(r workload.ImageRef) []string {
 	}
 	var out []string
 	for _, place := range places {
-		if at, err := workload.ParseImageRef(place.Ref); err == nil && !slices.Contains(out, at.Host()) {
+		if at, err := imageref.Parse(place.Ref); err == nil && !slices.Contains(out, at.Host()) {
 			out = append(out, at.Host())
 		}
 	}
@@ -107,7 +107,7 @@ func (c *RegistryConfig) Hosts(r workload.ImageRef) []string {
 }
 
 // full qualifies a name with its registry, as Podman does.
-func (c registries) full(r workload.ImageRef) (string, error) {
+func (c registries) full(r imageref.Ref) (string, error) {
 	first, _, more := strings.Cut(r.Name, "/")
 	if more && strings.ContainsAny(first, ".:") {
 		return r.Tagged(), nil

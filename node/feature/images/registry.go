@@ -16,7 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 )
 
 // Fetch ensures that a blob is in the store.
@@ -55,7 +55,7 @@ func (g *registry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if what == g.tag && kind == "manifests" {
 		what = g.root
 	}
-	if !ok || kind != "manifests" && kind != "blobs" || !workload.ValidDigest(what) {
+	if !ok || kind != "manifests" && kind != "blobs" || !imageref.ValidDigest(what) {
 		refuse(w, http.StatusNotFound, "NAME_UNKNOWN", "this registry serves only one image")
 		return
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 	"golang.org/x/sync/semaphore"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -32,7 +32,7 @@ type NearFunc func(ctx context.Context, digest string, not []string) ([]Neighbou
 // Each node gets the manifests from the registry with its own credentials. They are never stored: other nodes take a
 // manifest in a master's store for a pushed image, and would expect all of its layers there.
 func (l *Local) share(
-	ctx context.Context, r workload.ImageRef, o podman.PullOptions, near NearFunc, progress func(string),
+	ctx context.Context, r imageref.Ref, o podman.PullOptions, near NearFunc, progress func(string),
 ) (podman.Image, error) {
 	u, err := l.opts.Origin.upstream(ctx, r)
 	if err != nil {
@@ -57,7 +57,7 @@ func (l *Local) share(
 		},
 	}
 	ref := r.Tagged() + "@" + r.Digest
-	image, err := l.load(ctx, ref, workload.LocalImage(ref), g, o, progress)
+	image, err := l.load(ctx, ref, imageref.Local(ref), g, o, progress)
 	if err != nil {
 		err = cmp.Or(context.Cause(ctx), err)
 	}
@@ -80,7 +80,7 @@ type upstream struct {
 var restrictive = lean.Regexp(`"(reject|signedBy|sigstoreSigned|signedBaseLayer)"`)
 
 // unrestricted returns the sources of an image with a digest, or an error if Podman must pull it from there itself.
-func (o Origin) unrestricted(r workload.ImageRef) ([]podman.Source, error) {
+func (o Origin) unrestricted(r imageref.Ref) ([]podman.Source, error) {
 	// Podman selects a policy by the registry's name, which it does not see when it pulls from this process.
 	for _, path := range []string{podman.ConfigFile(o.Config, "policy.json"), "/root/.config/containers/policy.json"} {
 		if policy, _ := os.ReadFile(path); restrictive.MatchString(string(policy)) {
@@ -121,7 +121,7 @@ func (o Origin) probeSource(ctx context.Context, place podman.Source) error {
 }
 
 // upstream connects to the first of an image's sources that has it.
-func (o Origin) upstream(ctx context.Context, r workload.ImageRef) (*upstream, error) {
+func (o Origin) upstream(ctx context.Context, r imageref.Ref) (*upstream, error) {
 	places, failed := o.unrestricted(r)
 	for _, place := range places {
 		u, err := o.connect(ctx, place)

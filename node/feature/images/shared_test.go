@@ -23,7 +23,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -73,7 +73,7 @@ func TestSiteDownloadsEachLayerOnce(t *testing.T) {
 	var pulls sync.WaitGroup
 	for _, r := range rigs {
 		pulls.Go(func() {
-			if _, err := r.Pull(t.Context(), ref, podman.PullOptions{}, nil); err != nil || !slices.Equal(r.engine.all(), []string{workload.LocalImage(ref)}) {
+			if _, err := r.Pull(t.Context(), ref, podman.PullOptions{}, nil); err != nil || !slices.Equal(r.engine.all(), []string{imageref.Local(ref)}) {
 				t.Errorf("names %v, error %v", r.engine.all(), err)
 			}
 			if stored := r.store.Digests(); len(stored) != 4 {

@@ -20,7 +20,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"piccolo.io/piccolo/node/host/disk"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 )
 
 const (
@@ -147,7 +147,7 @@ func list(dir string) (map[string]*blob, error) {
 		digest := "sha256:" + e.Name()
 		info, err := e.Info()
 		switch {
-		case errors.Is(err, fs.ErrNotExist), !workload.ValidDigest(digest), err == nil && !info.Mode().IsRegular():
+		case errors.Is(err, fs.ErrNotExist), !imageref.ValidDigest(digest), err == nil && !info.Mode().IsRegular():
 		case err != nil:
 			return nil, err
 		default:
@@ -358,7 +358,7 @@ func (s *Store) Digests() []string {
 
 // Short abbreviates a digest for display.
 func Short(digest string) string {
-	if workload.ValidDigest(digest) {
+	if imageref.ValidDigest(digest) {
 		return digest[len("sha256:"):][:12]
 	}
 	return fmt.Sprintf("%.20q", digest)
@@ -373,7 +373,7 @@ const syncEvery = 8 << 20
 // bytes stored, which are kept if r fails. The blob is complete when have equals size. Errors match ErrDigest,
 // ErrOffset, ErrBusy or ErrFull, or come from r.
 func (s *Store) Write(digest string, offset, size int64, r io.Reader) (have int64, err error) {
-	if !workload.ValidDigest(digest) || size < 0 || offset < 0 || offset > size {
+	if !imageref.ValidDigest(digest) || size < 0 || offset < 0 || offset > size {
 		return 0, fmt.Errorf("write blob %.80q: %w: %d of %d", digest, ErrOffset, offset, size)
 	}
 	done, have, err := s.begin(digest, offset, size)

@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/sshhint"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -225,7 +226,7 @@ func (s *server) alerts() (out []workload.Alert) {
 
 func (r report) alerts(n topology.Node) (out []workload.Alert) {
 	for _, d := range r.Faulty {
-		hint := "run " + workload.SSHCommand(n.IP, "dmesg") + ", check the disk's cable and power, " +
+		hint := "run " + sshhint.Command(n.IP, "dmesg") + ", check the disk's cable and power, " +
 			"and back up its volumes; a check with fsck resets the file system's count"
 		if d.WornOut {
 			hint = "move the storage to another disk with `piccolo node storage " + n.Name +

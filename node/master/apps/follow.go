@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -35,7 +36,7 @@ func (m *Manager) hasSource(match func(workload.Source) bool) bool {
 }
 
 // Resolve asks the registry of an image for its digest; see Options.Origin.
-func (m *Manager) Resolve(ctx context.Context, r workload.ImageRef) (workload.Image, error) {
+func (m *Manager) Resolve(ctx context.Context, r imageref.Ref) (workload.Image, error) {
 	if m.opts.Origin == nil {
 		return workload.Image{}, errors.ErrUnsupported
 	}
@@ -43,7 +44,7 @@ func (m *Manager) Resolve(ctx context.Context, r workload.ImageRef) (workload.Im
 }
 
 // Image returns the image that a reference with a tag and a digest is pinned to.
-func (m *Manager) Image(r workload.ImageRef) (workload.Image, bool) {
+func (m *Manager) Image(r imageref.Ref) (workload.Image, bool) {
 	row, ok := m.images.Get(workload.ImageID(r.Tagged(), r.Digest))
 	return row.Value, ok
 }
@@ -57,7 +58,7 @@ func (m *Manager) Repin(s *workload.Service, to workload.Image) error {
 		app, unfit := workload.App{Services: []workload.Service{s}}.WithImages(find, m.architectures())
 		return app.Services[0], unfit
 	}
-	ref, _ := workload.ParseImageRef(s.Spec.Image)
+	ref, _ := imageref.Parse(s.Spec.Image)
 	if old, ok := m.Image(ref); ok { // remove the constraints that came with the old image
 		blank, _ := pin(workload.Service{}, old)
 		have := s.Placement.Constraints
@@ -79,7 +80,7 @@ func (m *Manager) followedImages(next workload.App) map[string]workload.Image {
 	out := map[string]workload.Image{}
 	current, _ := m.currentRevision(next.Name) // a new app has no services
 	for _, s := range current.Services {
-		ref, _ := workload.ParseImageRef(s.Spec.Image)
+		ref, _ := imageref.Parse(s.Spec.Image)
 		i, known := m.Image(ref)
 		to := next.Service(s.Name)
 		updatedByRule := to != nil && to.Does(workload.DoUpdate)
@@ -90,7 +91,7 @@ func (m *Manager) followedImages(next workload.App) map[string]workload.Image {
 	}
 	for _, s := range next.Services {
 		if s.Spec.PullPolicy == workload.PullAlways {
-			ref, _ := workload.ParseImageRef(s.Spec.Image)
+			ref, _ := imageref.Parse(s.Spec.Image)
 			delete(out, ref.Tagged())
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
@@ -86,7 +87,7 @@ func (m *Manager) imageUsers() func(workload.Image) []string {
 	byDigest := map[string][]string{}
 	byTag := map[string][]string{}
 	for image, apps := range byImage {
-		if ref, err := workload.ParseImageRef(image); err == nil && ref.Digest != "" {
+		if ref, err := imageref.Parse(image); err == nil && ref.Digest != "" {
 			byDigest[ref.Digest] = append(byDigest[ref.Digest], apps...)
 		} else if err == nil {
 			byTag[ref.Tagged()] = append(byTag[ref.Tagged()], apps...)
@@ -426,12 +427,12 @@ func (m *Manager) pin(ctx context.Context, app workload.App, c Change) error {
 }
 
 // unknown returns the app's image references that need a registry lookup, keyed by their original text.
-func (m *Manager) unknown(app workload.App) map[string]workload.ImageRef {
-	out := map[string]workload.ImageRef{}
+func (m *Manager) unknown(app workload.App) map[string]imageref.Ref {
+	out := map[string]imageref.Ref{}
 	loose := m.loose(app.Name)
 	for _, s := range app.Services {
 		for _, text := range s.Spec.Images() {
-			r, err := workload.ParseImageRef(text)
+			r, err := imageref.Parse(text)
 			neverPulled := s.Spec.PullPolicy == workload.PullNever || strings.HasPrefix(text, "localhost/")
 			if err != nil || r.Digest != "" || neverPulled {
 				continue
@@ -455,7 +456,7 @@ func (m *Manager) loose(app string) map[string]bool {
 	for _, a := range m.sharedRevisions(app) {
 		for _, s := range a.Services {
 			for _, image := range s.Spec.Images() {
-				r, err := workload.ParseImageRef(image)
+				r, err := imageref.Parse(image)
 				if err == nil && r.Digest == "" && (image != s.Spec.Image || !s.Does(workload.DoUpdate)) {
 					out[image] = true
 				}
@@ -471,7 +472,7 @@ func (m *Manager) finder(app workload.App) func(ref string) (workload.Image, boo
 	left := map[string]bool{}
 	for _, s := range app.Services {
 		for _, image := range s.Spec.Images() {
-			r, err := workload.ParseImageRef(image)
+			r, err := imageref.Parse(image)
 			if err == nil && loose[image] && s.Spec.PullPolicy != workload.PullAlways {
 				left[r.Tagged()] = true
 			}

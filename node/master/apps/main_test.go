@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
@@ -70,7 +71,7 @@ func startClusterOn(t testing.TB, s *store.Member, lead bool, edit ...func(*Opti
 		Store: s, Config: func() (topology.Config, bool) { return topology.DefaultConfig(), !c.damaged.Load() }, Nodes: nodes, Plans: plans, Reports: reports, Leases: c.leases,
 		Sessions: c, Fresh: func(ctx context.Context) error { return fresh.Pass(ctx) }, Ready: ready, Watchers: c, LogEvent: c.Log, Now: c.now, Logger: logger,
 		Contested: func(string) bool { return false }, OnApps: func() { c.changes.Add(1) }, OnImages: func() {},
-		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
+		Registries: func(r imageref.Ref) []string { return []string{r.Host()} },
 	}
 	o.SignHost = func(string) ([]byte, error) { return nil, errors.New("no authority") }
 	for _, f := range edit {

@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/addressing"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -81,10 +82,10 @@ type Options struct {
 	OnApps, OnImages func()
 	// Origin asks a registry for an image's current digest and platforms. It must return within seconds. If it is nil,
 	// no registry is queried.
-	Origin func(ctx context.Context, r workload.ImageRef) (workload.Image, error)
+	Origin func(ctx context.Context, r imageref.Ref) (workload.Image, error)
 	// Registries returns the hosts that an image is pulled from. Nodes that run the image receive the credentials for
 	// these hosts.
-	Registries func(workload.ImageRef) []string
+	Registries func(imageref.Ref) []string
 	// Network enables the cluster network. Range is its address range; the default is one that overlaps no master's
 	// subnets. OwnPorts lists the ports that piccolo uses on every node, in addition to those in the node's record.
 	Network  bool

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -22,7 +23,7 @@ func TestDeploySkipsSilentRegistry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{}
-		m := New(Options{Watchers: c, Logger: slog.New(slog.DiscardHandler), Origin: func(ctx context.Context, _ workload.ImageRef) (workload.Image, error) {
+		m := New(Options{Watchers: c, Logger: slog.New(slog.DiscardHandler), Origin: func(ctx context.Context, _ imageref.Ref) (workload.Image, error) {
 			ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // as a registry's own limit
 			defer cancel()
 			<-ctx.Done()
@@ -52,7 +53,7 @@ func TestTagKeepsItsFirstDigest(t *testing.T) {
 	var means atomic.Pointer[workload.Image]
 	var asked, confirmed atomic.Int64
 	c := newCluster(t)
-	c.opts.Origin = func(_ context.Context, r workload.ImageRef) (workload.Image, error) {
+	c.opts.Origin = func(_ context.Context, r imageref.Ref) (workload.Image, error) {
 		asked.Add(1)
 		i := means.Load()
 		if i == nil {

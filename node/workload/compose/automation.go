@@ -14,6 +14,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	engine "piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/topology"
 )
@@ -176,7 +177,7 @@ func (s *service) rules(value any) {
 // advise warns about a rule that wears out the disk or updates a service unsafely.
 func (s *service) advise(r workload.Rule, path ...string) {
 	spec := s.out.Spec
-	image, _ := workload.ParseImageRef(spec.Image) // Validate reports an invalid name
+	image, _ := imageref.Parse(spec.Image) // Validate reports an invalid name
 	switch {
 	case r.Do == workload.DoRun:
 		c, err := engine.Compile(workload.Rule{At: r.At, Every: r.Every}, workload.App{})

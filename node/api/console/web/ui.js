@@ -67,7 +67,7 @@ export const count = (n, noun) => `${n} ${noun}${n === 1 ? '' : 's'}`;
 // imageName drops the digest of an image that has a tag, and shortens any other digest.
 export const imageName = (image) => withoutLocalName(image).replace(/(:[^/@]+)@.*/, '$1').replace(/(?:sha256:)?([0-9a-f]{12})[0-9a-f]{52}/, '$1');
 
-// withoutLocalName undoes the name that a pinned image has in a node's Podman, as workload.ImageName does.
+// withoutLocalName undoes the name that a pinned image has in a node's Podman, as imageref.DisplayName does.
 function withoutLocalName(image) {
   const name = image.replace(/^piccolo\.internal\/(fetched\/)?/, '');
   if (name === image) return image;

@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/imagecmd"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
@@ -202,7 +203,7 @@ func (a *Commands) pushBuilt(ctx context.Context, conn *client.HTTP, app workloa
 		}
 	}
 	for _, image := range images {
-		if r, err := workload.ParseImageRef(image); done[image] || err != nil || r.Digest != "" {
+		if r, err := imageref.Parse(image); done[image] || err != nil || r.Digest != "" {
 			continue
 		}
 		done[image] = true
@@ -274,7 +275,7 @@ func (a *Commands) CheckLocalOnly(ctx context.Context, d api.Deployment, i workl
 	if !cannotStart {
 		return nil
 	}
-	r, err := workload.ParseImageRef(i.Image)
+	r, err := imageref.Parse(i.Image)
 	if err != nil || r.Digest != "" {
 		return nil
 	}

@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/storage"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -604,7 +605,7 @@ func (a *Commands) planPages(w io.Writer, plans []workload.NodePlan) {
 
 func planLines(w io.Writer, verb string, list []workload.PlanChange) {
 	for _, x := range list {
-		image := display.Sanitize(workload.ImageName(x.Image))
+		image := display.Sanitize(imageref.DisplayName(x.Image))
 		fmt.Fprintf(w, "  %-5s  %s (%s/%s, %s)\n",
 			verb, display.Sanitize(x.Instance), display.Sanitize(x.App), display.Sanitize(x.Service), image)
 	}

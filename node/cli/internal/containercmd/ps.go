@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -142,7 +143,7 @@ func (a *Commands) containerTable(list []workload.Container, stats bool) *kit.Gr
 			state += "?"
 			started = "as of " + display.Ago(*c.AsOf, a.Now())
 		}
-		image := workload.ImageName(c.Image)
+		image := imageref.DisplayName(c.Image)
 		restarts := strconv.Itoa(c.Restarts)
 		cells := []string{c.NodeName, c.Name, image, state, c.Health, restarts, started, portText(c.Ports)}
 		if stats {

@@ -28,7 +28,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/images/archive"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -40,7 +40,7 @@ func (a *Commands) ImageCommands() []kit.Command {
 		Help: "Masters store pushed images, and nodes fetch them on demand. " +
 			"All other images are pulled from their registry. " +
 			"Store registry credentials as a secret: printf USER:PASSWORD | piccolo secret create " +
-			workload.RegistrySecret("ghcr.io"),
+			imageref.RegistrySecret("ghcr.io"),
 		Examples: []string{"piccolo image push app:1", "docker save app:1 | piccolo image push -", "piccolo image ls",
 			"piccolo image prune"},
 	}, {
@@ -166,7 +166,7 @@ func imagePlace(i api.ImageStatus) string {
 }
 
 func shortDigest(d string) string {
-	if workload.ValidDigest(d) {
+	if imageref.ValidDigest(d) {
 		return d[len("sha256:"):][:12]
 	}
 	return d
@@ -174,7 +174,7 @@ func shortDigest(d string) string {
 
 // chooseImage returns the only image that matches arg by name or digest.
 func chooseImage(list []api.ImageStatus, arg string) (api.ImageStatus, error) {
-	ref, err := workload.ParseImageRef(arg)
+	ref, err := imageref.Parse(arg)
 	var found []api.ImageStatus
 	for _, i := range list {
 		byName := err == nil && i.Ref == ref.Tagged() && i.Newest && ref.Digest == ""
@@ -268,7 +268,7 @@ func (p *Pusher) names(i archive.Image, own string) ([]string, error) {
 	}
 	var out []string
 	for _, n := range names {
-		r, err := workload.ParseImageRef(n)
+		r, err := imageref.Parse(n)
 		if err != nil {
 			return nil, err
 		}

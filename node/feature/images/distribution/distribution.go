@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/store"
 )
@@ -63,7 +64,7 @@ type Options struct {
 	// Secret returns the secret with a registry's credentials, or nil if there is none.
 	Secret func(ctx context.Context, name string) ([]byte, error)
 	// Registries returns the hosts that an image is pulled from.
-	Registries func(workload.ImageRef) []string
+	Registries func(imageref.Ref) []string
 	// Origin reaches the registries. Its Login is not used.
 	Origin images.Origin
 	Logger *slog.Logger
@@ -131,7 +132,7 @@ func (e Engine) Pull(
 
 // Create creates a container, translating the image reference to its local name.
 func (e Engine) Create(ctx context.Context, s podman.Spec) (string, error) {
-	s.Image = workload.LocalImage(s.Image)
+	s.Image = imageref.Local(s.Image)
 	return e.Engine.Create(ctx, s)
 }
 
@@ -278,7 +279,7 @@ func (k *Images) knows(ctx context.Context) []string {
 
 // login returns a registry's credentials, or empty strings if there are none.
 func (k *Images) login(ctx context.Context, host string) (user, password string, err error) {
-	content, err := k.opts.Secret(ctx, workload.RegistrySecret(host))
+	content, err := k.opts.Secret(ctx, imageref.RegistrySecret(host))
 	if err != nil || content == nil {
 		return "", "", err
 	}
@@ -287,7 +288,7 @@ func (k *Images) login(ctx context.Context, host string) (user, password string,
 
 // MasterLogin returns a registry's credentials from the master's own secrets, or empty strings if there are none.
 func (k *Images) MasterLogin(_ context.Context, host string) (user, password string, err error) {
-	f, err := k.master.File(workload.KindSecret, workload.RegistrySecret(host))
+	f, err := k.master.File(workload.KindSecret, imageref.RegistrySecret(host))
 	if errors.Is(err, store.ErrNotFound) {
 		return "", "", nil
 	}
@@ -300,7 +301,7 @@ func (k *Images) MasterLogin(_ context.Context, host string) (user, password str
 func readLogin(host string, content []byte) (user, password string, err error) {
 	user, password, ok := strings.Cut(strings.TrimSpace(string(content)), ":")
 	if !ok || user == "" {
-		return "", "", fmt.Errorf("secret %s must have the form USER:PASSWORD", workload.RegistrySecret(host))
+		return "", "", fmt.Errorf("secret %s must have the form USER:PASSWORD", imageref.RegistrySecret(host))
 	}
 	return user, password, nil
 }

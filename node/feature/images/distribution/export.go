@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"
 )
@@ -98,7 +99,7 @@ func ServeNode(n *feature.Node) {
 		if err != nil {
 			return "", err
 		}
-		image, err := n.Podman.Image(ctx, workload.LocalImage(r.Image))
+		image, err := n.Podman.Image(ctx, imageref.Local(r.Image))
 		if err != nil {
 			return "", err
 		}

@@ -11,6 +11,7 @@ import (
 
 	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 )
 
 // maxLookups limits the concurrent registry requests of one operation.
@@ -29,7 +30,7 @@ type answer struct {
 //
 // Docker Hub counts the download of a manifest as a pull, but not the confirmation of a digest. So lookup remembers
 // each answer, and a new image costs one download, however often it is listed before it is deployed.
-func (u *updater) lookup(ctx context.Context, ref workload.ImageRef) (workload.Image, error) {
+func (u *updater) lookup(ctx context.Context, ref imageref.Ref) (workload.Image, error) {
 	tag := ref.Tagged()
 	u.answersMu.Lock()
 	last := u.answers[tag]
@@ -72,7 +73,7 @@ func (u *updater) stored(tag string) workload.Image {
 }
 
 // lookupAll looks up several tags concurrently. Both maps are keyed by tag.
-func (u *updater) lookupAll(ctx context.Context, refs map[string]workload.ImageRef) map[string]answer {
+func (u *updater) lookupAll(ctx context.Context, refs map[string]imageref.Ref) map[string]answer {
 	u.forgetUnusedAnswers()
 	var (
 		group   errgroup.Group
@@ -98,7 +99,7 @@ func (u *updater) forgetUnusedAnswers() {
 	used := map[string]bool{}
 	for _, app := range u.h.Apps() {
 		for _, s := range app.Services {
-			ref, _ := workload.ParseImageRef(s.Spec.Image)
+			ref, _ := imageref.Parse(s.Spec.Image)
 			used[ref.Tagged()] = true
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 )
 
 // ImageState compares the image of a service with the one that its tag refers to.
@@ -68,7 +69,7 @@ func (u *updater) check(ctx context.Context, p auth.Principal, _ op.None) ([]Ser
 
 	list := []ServiceImage{}
 	apps := map[string]workload.App{}
-	refs := map[string]workload.ImageRef{}
+	refs := map[string]imageref.Ref{}
 	for _, app := range u.h.Apps() {
 		if !p.Sees(app.Name) {
 			continue
@@ -98,7 +99,7 @@ func (u *updater) check(ctx context.Context, p auth.Principal, _ op.None) ([]Ser
 
 // classify returns a service's image, and its state as far as it is known without a request: StateUnknown means that
 // the registry decides. file is the app's Compose file.
-func (u *updater) classify(s workload.Service, file string) (workload.ImageRef, ImageState) {
+func (u *updater) classify(s workload.Service, file string) (imageref.Ref, ImageState) {
 	ref, fromRegistry := u.followed(s)
 	_, resolvedByDeploy := u.h.Images().Image(ref)
 	chosenByUser := !resolvedByDeploy || strings.Contains(file, ref.Digest)
@@ -114,7 +115,7 @@ func (u *updater) classify(s workload.Service, file string) (workload.ImageRef, 
 }
 
 // describe returns the row for a result of classify.
-func (u *updater) describe(app, service string, ref workload.ImageRef, state ImageState) ServiceImage {
+func (u *updater) describe(app, service string, ref imageref.Ref, state ImageState) ServiceImage {
 	row := ServiceImage{App: app, Service: service, Image: ref.Tagged(), State: state, Digest: ref.Digest}
 	switch state {
 	case StateUnknown:

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -50,7 +51,7 @@ func (u *updater) pull(ctx context.Context, p auth.Principal, r PullRequest) (d 
 	if err != nil {
 		return d, err
 	}
-	refs := map[string]workload.ImageRef{}
+	refs := map[string]imageref.Ref{}
 	for _, ref := range selected {
 		refs[ref.Tagged()] = ref
 	}
@@ -101,7 +102,7 @@ func (u *updater) pull(ctx context.Context, p auth.Principal, r PullRequest) (d 
 // selectServices returns the images to update, by service. It refuses a named service that follows no registry's tag.
 func (u *updater) selectServices(
 	ctx context.Context, app workload.App, names []string,
-) (map[string]workload.ImageRef, error) {
+) (map[string]imageref.Ref, error) {
 	for _, name := range names {
 		if app.Service(name) == nil {
 			return nil, api.NotFoundf("app %s has no service %q", app.Name, topology.Shorten(name)).
@@ -112,7 +113,7 @@ func (u *updater) selectServices(
 	if err != nil {
 		return nil, err
 	}
-	selected := map[string]workload.ImageRef{}
+	selected := map[string]imageref.Ref{}
 	for _, s := range app.Services {
 		named := slices.Contains(names, s.Name)
 		if len(names) > 0 && !named {

@@ -8,6 +8,7 @@ import (
 	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/store"
 )
 
@@ -46,7 +47,7 @@ func (u *updater) latest(tag string) (sighting, bool) {
 
 // ask refreshes the sighting of a tag, unless the last request was too recent. It downloads the manifest and writes to
 // the store only if the digest has changed. The caller must hold u.mu.
-func (u *updater) ask(ctx context.Context, w records.Writer, ref workload.ImageRef, manual bool) error {
+func (u *updater) ask(ctx context.Context, w records.Writer, ref imageref.Ref, manual bool) error {
 	tag := ref.Tagged()
 	start := time.Now()
 	last := u.asked[tag]

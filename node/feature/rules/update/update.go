@@ -17,13 +17,14 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/store"
 )
 
 type updater struct {
 	h       *feature.Host
 	seen    *records.Set[sighting]
-	resolve func(context.Context, workload.ImageRef) (workload.Image, error)
+	resolve func(context.Context, imageref.Ref) (workload.Image, error)
 	// mu lets one action work at a time, and guards asked, which is keyed by tag.
 	mu    sync.Mutex
 	asked map[string]request
@@ -44,7 +45,7 @@ func serve(h *feature.Host, t *action.Table) *updater {
 		answers:  map[string]answer{},
 		checking: make(chan struct{}, 1),
 	}
-	u.resolve = func(ctx context.Context, r workload.ImageRef) (workload.Image, error) {
+	u.resolve = func(ctx context.Context, r imageref.Ref) (workload.Image, error) {
 		return h.Images().Resolve(ctx, r)
 	}
 	u.seen = feature.Open[sighting](h, records.Kind{
@@ -63,8 +64,8 @@ func serve(h *feature.Host, t *action.Table) *updater {
 }
 
 // followed returns a service's image, and false if it does not come from a registry.
-func (u *updater) followed(s workload.Service) (workload.ImageRef, bool) {
-	ref, err := workload.ParseImageRef(s.Spec.Image)
+func (u *updater) followed(s workload.Service) (imageref.Ref, bool) {
+	ref, err := imageref.Parse(s.Spec.Image)
 	pinned, known := u.h.Images().FindImage(ref.Tagged())
 	local := s.Spec.PullPolicy == workload.PullNever || strings.HasPrefix(s.Spec.Image, "localhost/") ||
 		known && pinned.Registry == ""
@@ -286,7 +287,7 @@ func (u *updater) revert(ctx context.Context, term store.Term, good workload.App
 		return nil
 	}
 	for _, s := range good.Services {
-		ref, _ := workload.ParseImageRef(s.Spec.Image)
+		ref, _ := imageref.Parse(s.Spec.Image)
 		pinned, _ := u.h.Images().FindImage(ref.Tagged())
 		bad := pinned.Ref + "@" + pinned.Digest
 		tried := failed.Service(s.Name)

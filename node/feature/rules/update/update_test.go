@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -47,7 +48,7 @@ func start(t *testing.T, rules ...workload.Rule) *shop {
 	terms := make(chan store.Term, 1)
 	s.Cluster = featuretest.Start(t, func(h *feature.Host) {
 		s.u = serve(h, &action.Table{Do: map[workload.RuleAction]action.Func{}})
-		s.u.resolve = func(_ context.Context, r workload.ImageRef) (workload.Image, error) {
+		s.u.resolve = func(_ context.Context, r imageref.Ref) (workload.Image, error) {
 			i := s.current
 			if r.Tagged() != tag {
 				return i, images.ErrNotFound
@@ -193,7 +194,7 @@ func TestCheckAnnouncesNewImages(t *testing.T) {
 		t.Errorf("an image older than the deployed one is announced: %v", s.u.alerts())
 	}
 
-	ref, _ := workload.ParseImageRef(tag)
+	ref, _ := imageref.Parse(tag)
 	s.u.mu.Lock()
 	s.requests = 0
 	s.Must(s.u.ask(t.Context(), records.Writer{Term: s.term}, ref, false))

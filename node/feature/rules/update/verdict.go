@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 )
 
 // verdict is what an app's history says about an image for one service.
@@ -29,7 +30,7 @@ func (u *updater) judge(app workload.App, service string, seen sighting) verdict
 		if s == nil {
 			return false
 		}
-		ref, _ := workload.ParseImageRef(s.Spec.Image)
+		ref, _ := imageref.Parse(s.Spec.Image)
 		image, _ := u.h.Images().Image(ref)
 		image.Digest = ref.Digest // also if it has no record
 		return u.h.Images().SameImage(image, seen.Image)

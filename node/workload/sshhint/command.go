@@ -1,18 +1,16 @@
-package workload
+package sshhint
 
 import (
 	"cmp"
 	"strings"
-
-	"piccolo.io/piccolo/topology"
 )
 
 // AnyHost stands for a node's address in a hint whose author does not know it. The agent replaces it in its own alerts.
 const AnyHost = "NODE"
 
-// SSHCommand returns, in backquotes, a command line that runs a command as root on host. Hints use it because they are
+// Command returns, in backquotes, a command line that runs a command as root on host. Hints use it because they are
 // usually read on another machine.
-func SSHCommand(host string, command ...string) string {
+func Command(host string, command ...string) string {
 	line := "ssh " + cmp.Or(host, AnyHost) + " sudo"
 	for _, word := range command {
 		line += " " + shellWord(shellWord(word)) // the local and the remote shell each remove one level
@@ -30,17 +28,4 @@ func shellWord(word string) string {
 		return `"` + word + `"`
 	}
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-}
-
-// LostNodeAlert returns the alert for a node that no master can reach.
-func LostNodeAlert(n topology.Node) Alert {
-	inspect := SSHCommand(cmp.Or(n.IP, n.Name), "systemctl", "status", "piccolo")
-	return Alert{
-		ID:       AlertNodeLost + "-" + n.ID,
-		Kind:     AlertNodeLost,
-		Node:     n.ID,
-		Severity: SeverityError,
-		Message:  n.Name + " is lost: no master can reach it",
-		Hint:     "check its power, cable and Wi-Fi; if it is on, run " + inspect,
-	}
 }
