@@ -181,34 +181,8 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 	serving := false
 	rollingOut := !rollout.of(record) || rollout.State == RolloutUpdating || rollout.State == RolloutRollingBack
 	for _, service := range shown.Services {
-		d := ServiceStatus{Name: service.Name, Image: service.Spec.Image, Mode: service.Mode, Wanted: service.Replicas}
-		d.Stopped = slices.Contains(record.StoppedServices, service.Name)
-		slots := map[string]bool{}
-		completed := 0
-		for _, i := range instances {
-			if i.Service != service.Name {
-				continue
-			}
-			slots[i.Slot] = true
-			if i.State.Runs() {
-				d.Runs++
-			}
-			switch {
-			case d.Stopped:
-			case i.Good(service):
-				d.Good++
-				if !i.State.Runs() {
-					completed++
-				}
-			case !i.onTheWay() && !i.replaced(service, instances):
-				unhealthy++
-			}
-		}
-		if d.Stopped {
-			d.Wanted = 0
-		} else if service.Mode == ModeGlobal {
-			d.Wanted = len(slots)
-		}
+		d, completed, stuck := countInstances(record, service, instances)
+		unhealthy += stuck
 		if d.Wanted > 0 && d.Good == 0 && !record.Stopped {
 			if why := shown.whyDown(service, instances, rollingOut); why.Plain != "" {
 				d.SetWhy(Say(record.Name, "/", service.Name, " is down", why))
@@ -237,6 +211,43 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 	}
 	s.SetWhy(why)
 	return s
+}
+
+// countInstances returns a service's status with its counts. It also counts the ready instances that no longer run,
+// and the instances that will not become ready without intervention.
+func countInstances(
+	record AppRecord,
+	service Service,
+	instances []InstanceStatus,
+) (d ServiceStatus, completed, stuck int) {
+	d = ServiceStatus{Name: service.Name, Image: service.Spec.Image, Mode: service.Mode, Wanted: service.Replicas}
+	d.Stopped = slices.Contains(record.StoppedServices, service.Name)
+	slots := map[string]bool{}
+	for _, i := range instances {
+		if i.Service != service.Name {
+			continue
+		}
+		slots[i.Slot] = true
+		if i.State.Runs() {
+			d.Runs++
+		}
+		switch {
+		case d.Stopped:
+		case i.Good(service):
+			d.Good++
+			if !i.State.Runs() {
+				completed++
+			}
+		case !i.onTheWay() && !i.replaced(service, instances):
+			stuck++
+		}
+	}
+	if d.Stopped {
+		d.Wanted = 0
+	} else if service.Mode == ModeGlobal {
+		d.Wanted = len(slots)
+	}
+	return d, completed, stuck
 }
 
 func stateOf(record AppRecord, rollout Rollout, missing, unhealthy int) AppState {
