@@ -108,7 +108,8 @@ type Agent struct {
 	watched, examined first
 	// streaming is a semaphore that limits the number of open streams.
 	streaming chan struct{}
-	// handlers serve the masters' requests. They are canceled with their session, but the next one does not wait for them.
+	// handlers serve the masters' requests. They are canceled with their session, but the next one does not
+	// wait for them.
 	handlers sync.WaitGroup
 	// exitRecords is owned by watchExitRecords.
 	exitRecords exitRecords
@@ -186,10 +187,24 @@ func New(o Options) (*Agent, error) {
 		board:         newBoardStats(o.Identity.DataDir, o.PodmanRoot, o.Now),
 		advertise:     o.Identity.Advertise,
 	}
-	a.refusals = &backoff.ExponentialBackOff{InitialInterval: 10 * time.Second, Multiplier: 2, MaxInterval: 10 * time.Minute}
+	a.refusals = &backoff.ExponentialBackOff{
+		InitialInterval: 10 * time.Second,
+		Multiplier:      2,
+		MaxInterval:     10 * time.Minute,
+	}
 	a.streaming = make(chan struct{}, maxStreams)
-	a.watched.done, a.examined.done = make(chan struct{}), make(chan struct{})
-	for _, c := range []*chan struct{}{&a.wake.report, &a.wake.plan, &a.wake.suspect, &a.wake.interval, &a.wake.connect, &a.wake.check, &a.wake.moved, &a.wake.silence} {
+	a.watched.done = make(chan struct{})
+	a.examined.done = make(chan struct{})
+	for _, c := range []*chan struct{}{
+		&a.wake.report,
+		&a.wake.plan,
+		&a.wake.suspect,
+		&a.wake.interval,
+		&a.wake.connect,
+		&a.wake.check,
+		&a.wake.moved,
+		&a.wake.silence,
+	} {
 		*c = make(chan struct{}, 1)
 	}
 	a.status = Status{Mode: ModeOffline, Reason: "not connected to a master yet"}
@@ -259,7 +274,10 @@ func (a *Agent) Run(ctx context.Context) error {
 		}
 	}
 	defer a.runOutbox()()
-	a.event("Started", workload.SeverityInfo, fmt.Sprintf("piccolo %s started on %s (system uptime %s)", a.opts.Identity.Version, a.opts.Identity.Name, a.opts.Clock.Now().Round(time.Second)))
+	uptime := a.opts.Clock.Now().Round(time.Second)
+	message := fmt.Sprintf("piccolo %s started on %s (system uptime %s)",
+		a.opts.Identity.Version, a.opts.Identity.Name, uptime)
+	a.event("Started", workload.SeverityInfo, message)
 	if trouble := a.Status().PlanTrouble; trouble != "" {
 		a.event("PlanDamaged", workload.SeverityWarning, trouble)
 	}

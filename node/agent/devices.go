@@ -35,10 +35,21 @@ var noDevice = []string{
 
 // wholeFolders are reported without their contents: a USB device gets a new number each time it is plugged in, and a
 // disk has many names.
-var wholeFolders = []string{"bus/usb", "disk/by-uuid", "disk/by-partuuid", "disk/by-partlabel", "disk/by-path", "disk/by-diskseq", "disk/by-loop-inode", "disk/by-loop-ref"}
+var wholeFolders = []string{
+	"bus/usb",
+	"disk/by-uuid",
+	"disk/by-partuuid",
+	"disk/by-partlabel",
+	"disk/by-path",
+	"disk/by-diskseq",
+	"disk/by-loop-inode",
+	"disk/by-loop-ref",
+}
 
 // wantedTTY matches the terminals that are serial ports.
-var wantedTTY = []string{"ttyUSB*", "ttyACM*", "ttyAMA*", "ttyS*", "ttyTHS*", "ttymxc*", "ttyO*", "ttySC*", "ttyGS*", "ttyrpmsg*"}
+var wantedTTY = []string{
+	"ttyUSB*", "ttyACM*", "ttyAMA*", "ttyS*", "ttyTHS*", "ttymxc*", "ttyO*", "ttySC*", "ttyGS*", "ttyrpmsg*",
+}
 
 func matches(patterns []string, name string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool {
@@ -170,7 +181,8 @@ func (a *Agent) watchNetworks(ctx context.Context) error {
 	}
 	events, err := machine.WatchFolders()
 	if err != nil {
-		a.opts.Logger.Warn("cannot watch Podman networks; manually created networks are not detected until Podman restarts", "error", err)
+		a.opts.Logger.Warn("cannot watch Podman networks; "+
+			"manually created networks are not detected until Podman restarts", "error", err)
 		return nil
 	}
 	var dirs []string

@@ -132,7 +132,13 @@ func (a *Agent) recordDisconnection() time.Duration {
 	if !s.kept || s.heard { // save the latest view in case of a power cut
 		a.saveView()
 	}
-	r := disconnectionRecord{Since: since.at, Up: since.up, Boot: a.opts.BootID, From: s.from, Counts: following(length)}
+	r := disconnectionRecord{
+		Since:  since.at,
+		Up:     since.up,
+		Boot:   a.opts.BootID,
+		From:   s.from,
+		Counts: following(length),
+	}
 	_, err := cache.Save(a.opts.Cache, silenceName, r)
 	a.disconnectionSaved(err, true, r.Counts)
 	return s.from + r.Counts

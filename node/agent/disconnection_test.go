@@ -178,7 +178,7 @@ func TestSilenceKeepsTheLastWord(t *testing.T) {
 	a := b.newAgent()
 	a.setView(view("10.0.0.1"))
 	clock.pass(20 * 24 * time.Hour)
-	a.heard()
+	a.recordContact()
 	word := b.opts.Now()
 	clock.pass(silenceFirst)
 	a.recordDisconnection()

@@ -139,7 +139,8 @@ func (f *boardStats) diskWritten() uint64 {
 		}
 		found = disks("/sys", mounts, f.written...)
 		f.mu.Lock()
-		f.disks, f.disksAt = found, time.Now()
+		f.disks = found
+		f.disksAt = time.Now()
 		f.mu.Unlock()
 	}
 	return diskWritten(found)
@@ -150,7 +151,8 @@ func (f *boardStats) programMemory() map[string]uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.memory == nil || time.Since(f.memoryAt) > scanTime {
-		f.memory, f.memoryAt = programMemory("/proc"), time.Now()
+		f.memory = programMemory("/proc")
+		f.memoryAt = time.Now()
 	}
 	return f.memory
 }
@@ -176,7 +178,8 @@ func (f *boardStats) FlashMBPerDay(ctx context.Context) float64 {
 	defer f.mu.Unlock()
 	if f.baseAt.IsZero() {
 		if time.Since(f.started) > settleTime {
-			f.base, f.baseAt = written, time.Now()
+			f.base = written
+			f.baseAt = time.Now()
 		}
 		return 0
 	}
@@ -200,14 +203,16 @@ func OnCard() bool {
 }
 
 func hasCard(disks []string) bool {
-	return slices.ContainsFunc(disks, func(disk string) bool { return strings.HasPrefix(filepath.Base(disk), "mmcblk") })
+	isSDCard := func(disk string) bool { return strings.HasPrefix(filepath.Base(disk), "mmcblk") }
+	return slices.ContainsFunc(disks, isSDCard)
 }
 
 // below returns the mount that contains dir. mounts must be in mount order.
 func below(mounts []*mountinfo.Info, dir string) *mountinfo.Info {
 	on := &mountinfo.Info{}
 	for _, m := range mounts {
-		if rel, err := filepath.Rel(m.Mountpoint, dir); err == nil && filepath.IsLocal(rel) && len(m.Mountpoint) >= len(on.Mountpoint) {
+		rel, err := filepath.Rel(m.Mountpoint, dir)
+		if err == nil && filepath.IsLocal(rel) && len(m.Mountpoint) >= len(on.Mountpoint) {
 			on = m
 		}
 	}
@@ -273,7 +278,8 @@ var programs = []string{"piccolo", "podman", "conmon", "aardvark-dns"}
 // programMemory returns the memory used by each of programs, in bytes. File-backed memory shared by processes of the
 // same name is counted once.
 func programMemory(proc string) map[string]uint64 {
-	own, shared := map[string]uint64{}, map[string]uint64{}
+	own := map[string]uint64{}
+	shared := map[string]uint64{}
 	entries, _ := os.ReadDir(proc)
 	for _, entry := range entries {
 		if _, err := strconv.Atoi(entry.Name()); err != nil {

@@ -60,7 +60,8 @@ func (t *eventLimiters) allow(about string, up time.Duration) (ok bool, quiet in
 		x.quiet++
 		return false, 0
 	}
-	quiet, x.quiet = x.quiet, 0
+	quiet = x.quiet
+	x.quiet = 0
 	return true, quiet
 }
 
@@ -154,7 +155,8 @@ func (a *Agent) recordInstances() {
 
 func worthRecording(s workload.InstanceState) bool {
 	switch s {
-	case workload.StateRunning, workload.StateHealthy, workload.StateUnhealthy, workload.StateBackOff, workload.StateStopped, workload.StateFailed,
+	case workload.StateRunning, workload.StateHealthy, workload.StateUnhealthy,
+		workload.StateBackOff, workload.StateStopped, workload.StateFailed,
 		workload.StateIdle:
 		return true
 	}
@@ -168,7 +170,13 @@ func instanceEntry(s workload.InstanceStatus) outbox.Entry {
 		Severity: string(workload.SeverityInfo),
 		Message:  s.ID + " is " + string(s.State),
 	}
-	e.Data = map[string]string{"instance": s.ID, "app": s.App, "service": s.Service, "state": string(s.State), "revision": strconv.Itoa(s.Revision)}
+	e.Data = map[string]string{
+		"instance": s.ID,
+		"app":      s.App,
+		"service":  s.Service,
+		"state":    string(s.State),
+		"revision": strconv.Itoa(s.Revision),
+	}
 	if s.Reason != "" {
 		text := workload.Say(e.Message, ": ", s.Why())
 		e.Message = text.Plain
@@ -208,8 +216,11 @@ func (a *Agent) recordAlerts() {
 
 func (a *Agent) recordAlert(alert workload.Alert, what string) {
 	a.record("alert "+alert.Kind, outbox.Entry{
-		Kind: outbox.KindAlert, Topic: alert.Kind, Severity: string(alert.Severity), Message: what + ": " + alert.Message,
-		Data: map[string]string{"id": alert.ID, "state": what, "hint": alert.Hint},
+		Kind:     outbox.KindAlert,
+		Topic:    alert.Kind,
+		Severity: string(alert.Severity),
+		Message:  what + ": " + alert.Message,
+		Data:     map[string]string{"id": alert.ID, "state": what, "hint": alert.Hint},
 	})
 }
 
@@ -281,7 +292,8 @@ func (s *session) history(ctx context.Context) error {
 			continue
 		}
 		began := time.Now()
-		reply, err := s.sendHistory(ctx, workload.History{Live: entries[0].Sequence > backlog, Entries: s.a.past(entries)})
+		batch := workload.History{Live: entries[0].Sequence > backlog, Entries: s.a.past(entries)}
+		reply, err := s.sendHistory(ctx, batch)
 		if err != nil {
 			return err
 		}
@@ -360,8 +372,16 @@ func Past(entries []outbox.Entry, now workload.Past) []workload.Past {
 	out := make([]workload.Past, len(entries))
 	for n, e := range entries {
 		out[n] = workload.Past{
-			Sequence: e.Sequence, Boot: e.Boot, Up: e.Up, At: e.At, Trusted: e.Trusted, Kind: string(e.Kind), Severity: e.Severity,
-			Topic: e.Topic, Message: e.Message, Data: e.Data,
+			Sequence: e.Sequence,
+			Boot:     e.Boot,
+			Up:       e.Up,
+			At:       e.At,
+			Trusted:  e.Trusted,
+			Kind:     string(e.Kind),
+			Severity: e.Severity,
+			Topic:    e.Topic,
+			Message:  e.Message,
+			Data:     e.Data,
 		}
 		if g := e.Gap; g != nil {
 			out[n].Gap = &workload.PastGap{From: g.From, To: g.To, Count: g.Count, Why: g.Why}

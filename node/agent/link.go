@@ -20,8 +20,9 @@ import (
 const (
 	// callTimeout is the timeout for connecting to a master, and for answering it.
 	callTimeout = 5 * time.Second
-	// storeTimeout is the timeout for a call that needs the masters' store. It outlasts a stalled card, because a failed
-	// call ends the session and all its transfers. A dead master is detected sooner, by gossip or by its silence.
+	// storeTimeout is the timeout for a call that needs the masters' store. It outlasts a stalled card,
+	// because a failed call ends the session and all its transfers. A dead master is detected sooner, by
+	// gossip or by its silence.
 	storeTimeout = 10 * time.Second
 	// probeTimeout is the timeout for probing a suspect master.
 	probeTimeout = 700 * time.Millisecond
@@ -125,7 +126,8 @@ func (a *Agent) masters() []string {
 	if a.opts.Elsewhere == nil {
 		return out
 	}
-	found := slices.DeleteFunc(slices.Clone(a.opts.Elsewhere.Found()), func(m string) bool { return slices.Contains(out, m) })
+	alreadyListed := func(m string) bool { return slices.Contains(out, m) }
+	found := slices.DeleteFunc(slices.Clone(a.opts.Elsewhere.Found()), alreadyListed)
 	return append(found, out...)
 }
 
@@ -254,8 +256,17 @@ func (a *Agent) hello(own string) workload.Hello {
 	a.announced.Store(own)
 	i := a.opts.Identity
 	return workload.Hello{
-		Node: i.ID, Instance: i.Instance, MachineID: i.MachineID, IP: own, GossipPort: i.GossipPort, APIPort: i.APIPort,
-		Version: i.Version, Format: topology.Format, AppliedRevision: a.appliedPlan().Revision, Time: a.opts.Now(), Epoch: a.Epoch(),
+		Node:            i.ID,
+		Instance:        i.Instance,
+		MachineID:       i.MachineID,
+		IP:              own,
+		GossipPort:      i.GossipPort,
+		APIPort:         i.APIPort,
+		Version:         i.Version,
+		Format:          topology.Format,
+		AppliedRevision: a.appliedPlan().Revision,
+		Time:            a.opts.Now(),
+		Epoch:           a.Epoch(),
 	}
 }
 

@@ -74,7 +74,8 @@ func (a *Agent) Act(app string, services []string, do workload.LocalAction) (don
 	if len(changed) > 0 {
 		a.event("Local", workload.SeverityInfo, fmt.Sprintf("local %s: %s", do, strings.Join(changed, ", ")))
 	}
-	done.Instances = slices.DeleteFunc(a.Instances(), func(s workload.InstanceStatus) bool { return !slices.Contains(changed, s.ID) })
+	unchanged := func(s workload.InstanceStatus) bool { return !slices.Contains(changed, s.ID) }
+	done.Instances = slices.DeleteFunc(a.Instances(), unchanged)
 	return done, nil
 }
 
@@ -95,7 +96,8 @@ func (a *Agent) localTargets(app string, services []string, do workload.LocalAct
 	switch {
 	case len(ids)+len(halted) == 0:
 		return nil, ErrNoInstance
-	case len(ids) == 0 && do != workload.LocalStop: // a stop succeeds without a record, which the next plan would remove
+	case len(ids) == 0 && do != workload.LocalStop:
+		// A stop succeeds without a record, which the next plan would remove.
 		return nil, fmt.Errorf("%w: stopped by the cluster's plan", topology.ErrTransition)
 	}
 	return ids, nil
@@ -182,10 +184,13 @@ func (a *Agent) endLocalStops(confirmed bool) {
 		}
 	}
 	if err := a.setLocalStops(stops); err != nil {
-		a.opts.Logger.Warn("cannot save local stops; after a daemon restart, the old ones apply until a master is reached", "error", err)
+		a.opts.Logger.Warn("cannot save local stops; "+
+			"after a daemon restart, the old ones apply until a master is reached", "error", err)
 	}
 	if len(lifted) > 0 {
-		a.opts.Logger.Info("reconnected to a master; starting locally stopped instances as planned", "instances", lifted)
-		a.event("Local", workload.SeverityInfo, "reconnected to a master; starting locally stopped instances: "+strings.Join(lifted, ", "))
+		a.opts.Logger.Info("reconnected to a master; starting locally stopped instances as planned",
+			"instances", lifted)
+		a.event("Local", workload.SeverityInfo,
+			"reconnected to a master; starting locally stopped instances: "+strings.Join(lifted, ", "))
 	}
 }

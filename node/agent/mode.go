@@ -257,8 +257,8 @@ func kindOf(reason string) string {
 	}, reason)
 }
 
-// heard records that a message just arrived from a master.
-func (a *Agent) heard() {
+// recordContact records that a message just arrived from a master.
+func (a *Agent) recordContact() {
 	at := a.moment()
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -47,7 +47,8 @@ type Options struct {
 	NetworkDirs []string
 	// Guard stops exclusive containers if the daemon fails to. Default: none.
 	Guard runner.Guard
-	// MetElsewhere reports whether an instance on another node satisfies a dependency of app. It must not block. Optional.
+	// MetElsewhere reports whether an instance on another node satisfies a dependency of app. It must not
+	// block. Optional.
 	MetElsewhere func(app string, d workload.Dependency) bool
 	// Starting is called before each start of a container. Optional.
 	Starting func(podman.Container)

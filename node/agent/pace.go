@@ -10,8 +10,8 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// Each report that differs is a write on every master. After reportBurst reports in quick succession, one that only shows
-// the progress of starts waits until reportInterval after the last.
+// Each report that differs is a write on every master. After reportBurst reports in quick succession, one that only
+// shows the progress of starts waits until reportInterval after the last.
 const (
 	reportBurst    = 4
 	reportInterval = time.Second
@@ -19,7 +19,12 @@ const (
 
 // paceReports sends a report at once and after each change, until ctx is done or send fails. next also returns the
 // planned instances.
-func paceReports(ctx context.Context, changed <-chan struct{}, next func() (workload.Report, []workload.Instance), send func(workload.Report) error) error {
+func paceReports(
+	ctx context.Context,
+	changed <-chan struct{},
+	next func() (workload.Report, []workload.Instance),
+	send func(workload.Report) error,
+) error {
 	var last workload.Report
 	var refilled time.Time // when a whole burst is allowed again
 	for {
@@ -63,7 +68,8 @@ func onlyProgress(last, r workload.Report, plan []workload.Instance) bool {
 		r.Networks = nil
 		r.Instances = slices.DeleteFunc(append([]workload.InstanceStatus{}, r.Instances...), starting)
 		r.Containers = slices.DeleteFunc(append([]workload.Container{}, r.Containers...), func(c workload.Container) bool {
-			return plain[c.Labels[workload.LabelInstance]] && (c.State == string(podman.StateCreated) || c.State == string(podman.StateRunning))
+			createdOrRunning := c.State == string(podman.StateCreated) || c.State == string(podman.StateRunning)
+			return plain[c.Labels[workload.LabelInstance]] && createdOrRunning
 		})
 		return r
 	}

@@ -49,12 +49,15 @@ func (a *Agent) loadPlan() {
 	switch {
 	case errors.Is(err, cache.ErrNotFound):
 	case err != nil:
-		a.planTrouble("no usable saved plan: containers are left unchanged and none are started until a master sends a plan", err.Error())
+		a.planTrouble("no usable saved plan: "+
+			"containers are left unchanged and none are started until a master sends a plan", err.Error())
 	default:
 		if plan.Fallback || plan.Value.Older {
-			a.planTrouble(olderTrouble(plan.Value.Revision), cmp.Or(plan.Reason, "no master has been reached since it was damaged"))
+			cause := cmp.Or(plan.Reason, "no master has been reached since it was damaged")
+			a.planTrouble(olderTrouble(plan.Value.Revision), cause)
 		}
-		a.plan, a.takenAt = plan.Value.Plan, plan.Value.TakenAt
+		a.plan = plan.Value.Plan
+		a.takenAt = plan.Value.TakenAt
 	}
 	view, err := cache.Load[workload.View](a.opts.Cache, viewName)
 	switch {
@@ -73,7 +76,8 @@ func (a *Agent) planTrouble(what, why string) {
 }
 
 func olderTrouble(revision int64) string {
-	return fmt.Sprintf("the latest saved plan is damaged: using revision %d, which may be outdated, until a master sends the latest; containers not in it are left unchanged", revision)
+	return fmt.Sprintf("the latest saved plan is damaged: using revision %d, which may be outdated, "+
+		"until a master sends the latest; containers not in it are left unchanged", revision)
 }
 
 // confirmed handles a master's confirmation that the node has the latest plan. A plan marked Older is saved and applied
@@ -284,7 +288,8 @@ func (a *Agent) AcceptFromNeighbour(epoch workload.Epoch, p workload.Plan, signe
 	case !alone, p.Revision <= own.Revision:
 		return ErrNotNewer
 	case own.Contests(p, epoch.Gaps):
-		return fmt.Errorf("plan %d from a neighbor: %w: this node has plan %d, which is missing from that history", p.Revision, topology.ErrSuperseded, own.Revision)
+		return fmt.Errorf("plan %d from a neighbor: %w: this node has plan %d, which is missing from that history",
+			p.Revision, topology.ErrSuperseded, own.Revision)
 	}
 	if err := a.checkEpoch(epoch); err != nil {
 		return fmt.Errorf("plan %d from a neighbor: %w", p.Revision, err)
@@ -295,7 +300,8 @@ func (a *Agent) AcceptFromNeighbour(epoch workload.Epoch, p workload.Plan, signe
 	if !a.acceptKnownPlan(keptPlan{Plan: p, TakenAt: signed, Older: own.Older}) {
 		return fmt.Errorf("plan %d from a neighbor: %s", p.Revision, a.Status().ApplyError)
 	}
-	a.event("PlanFromNeighbour", workload.SeverityInfo, fmt.Sprintf("plan %d applied from a neighbor; no master is reachable", p.Revision))
+	message := fmt.Sprintf("plan %d applied from a neighbor; no master is reachable", p.Revision)
+	a.event("PlanFromNeighbour", workload.SeverityInfo, message)
 	return nil
 }
 
@@ -314,8 +320,11 @@ func (a *Agent) keepsOwnPlan(p workload.Plan) bool {
 	}
 	a.mu.Unlock()
 	if contested && before == 0 {
-		message := fmt.Sprintf("keeping plan %d: the masters have lost it, and their plan %d would change the containers on this node; an administrator must choose one", own.Revision, p.Revision)
-		a.opts.Logger.Warn("the masters' plan conflicts with this node's plan", "consequence", message, "hint", "run `piccolo node plan "+a.opts.Identity.Name+"` on a master")
+		message := fmt.Sprintf("keeping plan %d: the masters have lost it, "+
+			"and their plan %d would change the containers on this node; an administrator must choose one",
+			own.Revision, p.Revision)
+		a.opts.Logger.Warn("the masters' plan conflicts with this node's plan",
+			"consequence", message, "hint", "run `piccolo node plan "+a.opts.Identity.Name+"` on a master")
 		a.event("PlanContested", workload.SeverityWarning, message)
 	}
 	return contested
@@ -347,9 +356,12 @@ func (a *Agent) checkEpoch(theirs workload.Epoch) error {
 		a.opts.Logger.Warn("new cluster epoch", "epoch", theirs.Number, "reason", theirs.Reason)
 		a.event("Epoch", workload.SeverityWarning, fmt.Sprintf("switched to epoch %s: %s", theirs, theirs.Reason))
 	case mine.Newer(theirs):
-		return fmt.Errorf("%w: this node is at epoch %s, but the master is at epoch %s", topology.ErrSuperseded, mine, theirs)
+		return fmt.Errorf("%w: this node is at epoch %s, but the master is at epoch %s",
+			topology.ErrSuperseded, mine, theirs)
 	case mine.Rival(theirs):
-		return fmt.Errorf("%w: this node and the master have different versions of epoch %s, started by two masters that could not reach each other; run `piccolo recover` on the master to keep", topology.ErrSuperseded, theirs)
+		return fmt.Errorf("%w: this node and the master have different versions of epoch %s, "+
+			"started by two masters that could not reach each other; run `piccolo recover` on the master to keep",
+			topology.ErrSuperseded, theirs)
 	}
 	return nil
 }
@@ -369,7 +381,8 @@ func (a *Agent) saveEpoch(e workload.Epoch) error {
 // retryEpoch saves the epoch if the previous attempt failed.
 func (a *Agent) retryEpoch() {
 	a.mu.Lock()
-	epoch, unsaved := a.epoch, a.epochUnsaved
+	epoch := a.epoch
+	unsaved := a.epochUnsaved
 	a.mu.Unlock()
 	if !unsaved {
 		return

@@ -74,7 +74,8 @@ const anonymousName, formerAnonymousName = "anonymous-volumes", "anonymous"
 func (a *Agent) loadAnonymous() runner.Anonymous {
 	kept, err := cache.Load[runner.Anonymous](a.opts.Cache, anonymousName)
 	if err != nil && !errors.Is(err, cache.ErrNotFound) {
-		a.opts.Logger.Warn("cannot read the names of anonymous volumes; rebuilding the list from the containers", "error", err)
+		a.opts.Logger.Warn("cannot read the names of anonymous volumes; rebuilding the list from the containers",
+			"error", err)
 	}
 	list := kept.Value
 	former, _ := cache.Load[map[string]map[string]string](a.opts.Cache, formerAnonymousName) // usually missing

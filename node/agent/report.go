@@ -109,7 +109,8 @@ func (a *Agent) podmanChanged(s podman.Snapshot) {
 	containers := make([]workload.Container, 0, len(s.Containers))
 	for _, c := range s.Containers {
 		container := fromPodman(c)
-		container.Node, container.NodeName = a.opts.Identity.ID, a.opts.Identity.Name
+		container.Node = a.opts.Identity.ID
+		container.NodeName = a.opts.Identity.Name
 		containers = append(containers, container)
 	}
 	a.mu.Lock()
@@ -135,9 +136,11 @@ func (a *Agent) podmanChanged(s podman.Snapshot) {
 	a.mu.Unlock()
 	if toggled {
 		wake.Up(a.wake.check) // update the readiness finding immediately
-		severity, message := workload.SeverityInfo, "Podman is responding again"
+		severity := workload.SeverityInfo
+		message := "Podman is responding again"
 		if down {
-			severity, message = workload.SeverityError, "Podman is not responding"
+			severity = workload.SeverityError
+			message = "Podman is not responding"
 		}
 		if down && s.Err != nil {
 			message += ": " + s.Err.Error()
@@ -183,7 +186,8 @@ func (a *Agent) watchVoltage(ctx context.Context) error {
 
 // checked handles the check results and returns the delay until the next run.
 func (a *Agent) checked(report readiness.Report) time.Duration {
-	findings := slices.DeleteFunc(slices.Clone(report.Results), func(r readiness.Result) bool { return r.Severity == readiness.SeverityOK })
+	passed := func(r readiness.Result) bool { return r.Severity == readiness.SeverityOK }
+	findings := slices.DeleteFunc(slices.Clone(report.Results), passed)
 	a.mu.Lock()
 	before := a.conditions
 	// The PodmanDown condition comes from the Podman watch; the checks do not query Podman.
@@ -233,7 +237,8 @@ func (a *Agent) alerts() []workload.Alert {
 	}
 	if a.opts.Outbox != nil {
 		if trouble := a.opts.Outbox.Stats().Trouble; trouble != nil {
-			add("OutboxFailing", workload.SeverityError, "cannot save node events to disk: "+trouble.Error(), "run `ssh NODE 'df -h; sudo dmesg'` to check for a full or damaged disk")
+			add("OutboxFailing", workload.SeverityError, "cannot save node events to disk: "+trouble.Error(),
+				"run `ssh NODE 'df -h; sudo dmesg'` to check for a full or damaged disk")
 		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(a.warnings)) {
@@ -303,7 +308,8 @@ func (a *Agent) Processes() []podman.Container {
 // Stats returns the usage of the node's running containers, by container ID.
 func (a *Agent) Stats(ctx context.Context) (map[string]workload.ContainerStats, error) {
 	a.mu.Lock()
-	processes, complete := a.processes, a.complete
+	processes := a.processes
+	complete := a.complete
 	a.mu.Unlock()
 	usages, ok := podman.CgroupStats(ctx, "/", processes)
 	if !ok || !complete {
@@ -314,7 +320,11 @@ func (a *Agent) Stats(ctx context.Context) (map[string]workload.ContainerStats, 
 	}
 	out := map[string]workload.ContainerStats{}
 	for _, u := range usages {
-		out[u.ID] = workload.ContainerStats{CPUPercent: roundTenths(u.CPUPercent), MemoryBytes: u.MemoryBytes, MemoryLimit: u.MemoryLimit}
+		out[u.ID] = workload.ContainerStats{
+			CPUPercent:  roundTenths(u.CPUPercent),
+			MemoryBytes: u.MemoryBytes,
+			MemoryLimit: u.MemoryLimit,
+		}
 	}
 	return out, nil
 }
@@ -391,7 +401,12 @@ func addClusterPorts(list []workload.Container, plan []workload.Instance) {
 		}
 		c.Ports = slices.Clip(c.Ports) // shared with the agent's own list
 		for _, p := range plan[at].Spec.Ports {
-			port := workload.Port{HostIP: p.HostIP, HostPort: p.HostPort, ContainerPort: p.ContainerPort, Protocol: p.Protocol}
+			port := workload.Port{
+				HostIP:        p.HostIP,
+				HostPort:      p.HostPort,
+				ContainerPort: p.ContainerPort,
+				Protocol:      p.Protocol,
+			}
 			if left > 0 && plan[at].Spec.Everywhere(p) && !slices.Contains(c.Ports, port) {
 				c.Ports = append(c.Ports, port)
 				left--
@@ -443,7 +458,8 @@ func (a *Agent) Instances() []workload.InstanceStatus {
 	all := a.work.Statuses()
 	out := make([]workload.InstanceStatus, len(all))
 	for n, s := range all {
-		s.Node, s.NodeName = a.opts.Identity.ID, a.opts.Identity.Name
+		s.Node = a.opts.Identity.ID
+		s.NodeName = a.opts.Identity.Name
 		out[n] = s
 	}
 	return out

@@ -23,7 +23,7 @@ func (s *session) onNotice(ctx context.Context, n workload.Notice) {
 			return
 		}
 	}
-	s.a.heard()
+	s.a.recordContact()
 	switch {
 	case n.View != nil:
 		s.markAttached()
@@ -128,7 +128,7 @@ func (s *session) heartbeat(ctx context.Context, timeout time.Duration) error {
 		}
 		return fmt.Errorf("heartbeat: %w", err)
 	}
-	s.a.heard()
+	s.a.recordContact()
 	before := s.a.opts.Now()
 	s.a.opts.Node.ObserveTime(reply.MasterTime)
 	s.timed.mark()
@@ -216,7 +216,7 @@ func (s *session) call(ctx context.Context, call func(context.Context) error) er
 	defer cancel()
 	err := call(ctx)
 	if err == nil {
-		s.a.heard()
+		s.a.recordContact()
 	}
 	return err
 }

@@ -31,7 +31,8 @@ type Streams interface {
 // wire is closed.
 func (a *Agent) OpenStream(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
 	if node != a.opts.Identity.ID {
-		return nil, fmt.Errorf("open a stream to node %s: %w: this node can only open streams to its own containers", node, topology.ErrInvalid)
+		return nil, fmt.Errorf("open a stream to node %s: %w: this node can only open streams to its own containers",
+			node, topology.ErrInvalid)
 	}
 	mine, theirs := stream.Pipe()
 	go a.serve(context.WithoutCancel(ctx), mine, r) // exits when the wire is closed
@@ -56,7 +57,10 @@ func (a *Agent) serve(ctx context.Context, w workload.Wire, r workload.StreamReq
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	var watching sync.WaitGroup
-	end := workload.StreamEnd{Fault: workload.FaultTooMany, Message: fmt.Sprintf("too many open streams on this node: the limit is %d", maxStreams)}
+	end := workload.StreamEnd{
+		Fault:   workload.FaultTooMany,
+		Message: fmt.Sprintf("too many open streams on this node: the limit is %d", maxStreams),
+	}
 	select {
 	case a.streaming <- struct{}{}:
 		watching.Go(func() {
@@ -142,14 +146,16 @@ func (a *Agent) logs(ctx context.Context, c *stream.Conn, r workload.LogRequest)
 			}
 			l.Text = l.Text[:end] + "…"
 		}
-		b, err := json.Marshal(workload.LogLine{Time: l.Time, Stream: string(l.Stream), Text: strings.ToValidUTF8(l.Text, "\uFFFD")})
+		valid := strings.ToValidUTF8(l.Text, "\uFFFD")
+		b, err := json.Marshal(workload.LogLine{Time: l.Time, Stream: string(l.Stream), Text: valid})
 		if err != nil {
 			return err
 		}
 		return out.write(append(b, '\n'))
 	})
 	if errors.Is(err, podman.ErrNoLogs) {
-		err = errors.New("the container's log driver does not store logs: remove `logging.driver` from the service and deploy again")
+		err = errors.New("the container's log driver does not store logs: " +
+			"remove `logging.driver` from the service and deploy again")
 	}
 	return errors.Join(err, out.close())
 }

@@ -36,7 +36,8 @@ func Main(ctx context.Context, log *slog.Logger) error {
 	l, err := net.FileListener(f)
 	f.Close()
 	if err != nil {
-		return fmt.Errorf("guard: descriptor %d is not a listener: %w (this command is for internal use by the daemon)", listenerFD, err)
+		return fmt.Errorf("guard: descriptor %d is not a listener: %w (this command is for internal use by the daemon)",
+			listenerFD, err)
 	}
 	return serve(ctx, l, &state{signal: signalAll, log: log})
 }
@@ -191,8 +192,8 @@ func (w *state) update(lease Lease) {
 	w.asked = map[string]bool{}
 }
 
-// step sends the signals that are due. It returns when to call it again (0 for never) and reports whether the fencer can
-// exit. While the daemon is connected, step leaves the stop signal to it and sends only SIGKILL.
+// step sends the signals that are due. It returns when to call it again (0 for never) and reports whether the fencer
+// can exit. While the daemon is connected, step leaves the stop signal to it and sends only SIGKILL.
 func (w *state) step(now time.Duration) (time.Duration, bool) {
 	if len(w.lease.Targets) == 0 {
 		return 0, !w.held
@@ -237,7 +238,8 @@ func (w *state) send(c Target, s unix.Signal) int {
 	case err != nil:
 		w.log.Error("cannot stop exclusive container", "container", c.Container, "error", err)
 	case n > 0:
-		w.log.Warn("stopping exclusive container on behalf of the daemon", "container", c.Container, "signal", unix.SignalName(s), "processes", n)
+		w.log.Warn("stopping exclusive container on behalf of the daemon",
+			"container", c.Container, "signal", unix.SignalName(s), "processes", n)
 	}
 	return n
 }

@@ -15,8 +15,8 @@ func (p *Paths) Guard() *Guard {
 	return p.guard
 }
 
-// Silent probes the shares that the instances use. It returns the file systems that do not respond, including those that
-// other callers of the Guard have found.
+// Silent probes the shares that the instances use. It returns the file systems that do not respond, including those
+// that other callers of the Guard have found.
 func (p *Paths) Silent(instances []workload.Instance) ([]*SilentError, error) {
 	if p == nil || len(instances) == 0 && !p.guard.anySilent() {
 		return nil, nil

@@ -251,8 +251,8 @@ func (g *Guard) awaitServer(m *mountinfo.Info) {
 }
 
 // probeShare asks for a share's free space, which the kernel does not cache, until the server answers or ctx is done.
-// It uses a child process, because a process with an unanswered FUSE request cannot exit, even after SIGKILL. The daemon
-// could then not be restarted.
+// It uses a child process, because a process with an unanswered FUSE request cannot exit, even after SIGKILL. The
+// daemon could then not be restarted.
 func probeShare(ctx context.Context, point string) {
 	for {
 		stat := exec.CommandContext(ctx, "stat", "-f", "-c", "", point)

@@ -140,7 +140,8 @@ func (p *Paths) neverMade(s source, path string) bool {
 // addFound records s and its mount point in found, unless path is on temporary storage.
 func (p *Paths) addFound(found *Memory, s source, path string, table mountTable) {
 	point, kind := table.over(path)
-	if slices.Contains(volatile, kind) || slices.ContainsFunc(p.opts.Cleared, func(dir string) bool { return within(path, dir) }) {
+	containsPath := func(dir string) bool { return within(path, dir) }
+	if slices.Contains(volatile, kind) || slices.ContainsFunc(p.opts.Cleared, containsPath) {
 		return
 	}
 	found.Had = union(found.Had, []string{s.key()})
@@ -245,7 +246,8 @@ func (p *Paths) CheckBound(dir, point string) error {
 	if got, err := os.Stat(point); err == nil && os.SameFile(want, got) {
 		return nil
 	}
-	return missing("%s was unmounted outside Podman, so the volume would be empty: run `piccolo app restart` for the app, or reboot the node", point)
+	return missing("%s was unmounted outside Podman, so the volume would be empty: "+
+		"run `piccolo app restart` for the app, or reboot the node", point)
 }
 
 func (p *Paths) files(table mountTable) guardedFiles {
@@ -286,7 +288,8 @@ func (p *Paths) exists(s source, path string, volumes map[string]string) (bool, 
 		if there, err := p.exists(source{path: dir}, dir, nil); there || err != nil {
 			return there, err
 		}
-		return false, missing("the files of volume %s are missing: mount their disk, or run %s to start with an empty volume",
+		return false, missing("the files of volume %s are missing: mount their disk, "+
+			"or run %s to start with an empty volume",
 			s.volume, sshhint.Command(p.opts.Host(), "mkdir", "-p", dir))
 	}
 	_, err := os.Stat(path)

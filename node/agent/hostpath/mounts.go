@@ -18,7 +18,8 @@ import (
 
 // volatile lists file system types that are virtual or lose their contents on reboot.
 var volatile = []string{
-	"tmpfs", "ramfs", "devtmpfs", "devpts", "proc", "sysfs", "cgroup", "cgroup2", "mqueue", "hugetlbfs", "debugfs", "tracefs",
+	"tmpfs", "ramfs", "devtmpfs", "devpts", "proc", "sysfs", "cgroup", "cgroup2",
+	"mqueue", "hugetlbfs", "debugfs", "tracefs",
 	"securityfs", "configfs", "bpf", "pstore", "efivarfs", "fusectl", "binfmt_misc", "nsfs",
 }
 

@@ -41,7 +41,10 @@ func (p *Paths) Shares() workload.Shares {
 	})
 	for n, point := range slices.Sorted(maps.Keys(shares)) { // the masters would refuse the whole report
 		text := point + " " + shares[point]
-		if n >= workload.MaxShares || len(text) > maxShareText || !utf8.ValidString(text) || strings.ContainsFunc(text, unprintable) {
+		if n >= workload.MaxShares ||
+			len(text) > maxShareText ||
+			!utf8.ValidString(text) ||
+			strings.ContainsFunc(text, unprintable) {
 			delete(shares, point)
 		}
 	}

@@ -74,7 +74,8 @@ func (p *Paths) Stale(running []Running) (stale []Stale, _ error) {
 			stale = append(stale, found)
 		}
 	}
-	p.disks, p.intact = disks, intact
+	p.disks = disks
+	p.intact = intact
 	return stale, nil
 }
 
@@ -82,7 +83,8 @@ func (p *Paths) Stale(running []Running) (stale []Stale, _ error) {
 // a new container would find other files there.
 func (p *Paths) stale(i workload.Instance, host, inside mountTable) (_ Stale, ok bool) {
 	delete(inside, "/")
-	held, mounted := inside.disks(), host.disks()
+	held := inside.disks()
+	mounted := host.disks()
 	if !slices.ContainsFunc(slices.Collect(maps.Keys(held)), func(d device) bool { return mounted[d] == "" }) {
 		return Stale{}, false
 	}

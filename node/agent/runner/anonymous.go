@@ -13,8 +13,8 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// AnonymousVolume is a volume without a name in the Compose file, which may be one that an image declares. It passes from
-// one container of its slot to the next. The Runner never deletes it.
+// AnonymousVolume is a volume without a name in the Compose file, which may be one that an image declares. It passes
+// from one container of its slot to the next. The Runner never deletes it.
 type AnonymousVolume struct {
 	// Name is the Podman name, Slot a workload.SlotName, and Target the path in the container.
 	Name   string `json:"name"`
@@ -71,7 +71,8 @@ func (a Anonymous) leave(now time.Time, match func(AnonymousVolume) bool) Anonym
 func (a Anonymous) use(now time.Time, v AnonymousVolume) Anonymous {
 	v.Left = time.Time{}
 	v.Next = false
-	a = a.leave(now, func(o AnonymousVolume) bool { return o.Slot == v.Slot && o.Target == v.Target && o.Name != v.Name })
+	superseded := func(o AnonymousVolume) bool { return o.Slot == v.Slot && o.Target == v.Target && o.Name != v.Name }
+	a = a.leave(now, superseded)
 	if at := a.Index(v.Name); at >= 0 {
 		a[at] = v
 		return a
@@ -107,7 +108,8 @@ func (w *Runner) editAnonymous(edit func(Anonymous) Anonymous) bool {
 	return true
 }
 
-// recordAnonymous is ChangeAnonymous for the main loop. It saves in the background, so that a slow disk cannot delay it.
+// recordAnonymous is ChangeAnonymous for the main loop. It saves in the background, so that a slow disk
+// cannot delay it.
 func (w *Runner) recordAnonymous(edit func(Anonymous) Anonymous) {
 	if w.editAnonymous(edit) {
 		w.operations.Go(func() { _ = w.saveAnonymous() }) // logged, and repeated before a container is removed
@@ -132,12 +134,15 @@ func (w *Runner) saveAnonymous() error {
 
 func slotOf(i workload.Instance) string { return workload.SlotName(i.App, i.Service, i.Slot) }
 
-// anonymousOf returns the anonymous volumes of an instance's container, by target. Podman names them with 64 hex digits.
+// anonymousOf returns the anonymous volumes of an instance's container, by target. Podman names them with
+// 64 hex digits.
 func anonymousOf(c *podman.Container, i workload.Instance) map[string]string {
 	found := maps.Clone(c.VolumeAt)
 	maps.DeleteFunc(found, func(target, name string) bool {
 		named := func(m workload.Mount) bool { return m.Target == target && m.Source != "" && m.Step == 0 }
-		return len(name) != 64 || strings.Trim(name, "0123456789abcdef") != "" || slices.ContainsFunc(i.Spec.Mounts, named)
+		return len(name) != 64 ||
+			strings.Trim(name, "0123456789abcdef") != "" ||
+			slices.ContainsFunc(i.Spec.Mounts, named)
 	})
 	return found
 }
@@ -152,9 +157,9 @@ func (w *Runner) anonymousTargets(u *unit, i workload.Instance) (targets []strin
 	return targets[:min(len(targets), workload.MaxAnonymous)]
 }
 
-// noteAnonymous records the anonymous volumes of the unit's container once it has run. Until then they hold no data, and
-// a power cut may leave them half created. Those of a one-off command are deleted with it.
-func (w *Runner) noteAnonymous(u *unit) {
+// recordAnonymousOf records the anonymous volumes of the unit's container once it has run. Until then they hold no
+// data, and a power cut may leave them half created. Those of a one-off command are deleted with it.
+func (w *Runner) recordAnonymousOf(u *unit) {
 	if u.ctr == nil || len(u.ctr.VolumeAt) == 0 {
 		return
 	}
@@ -174,8 +179,8 @@ func (w *Runner) noteAnonymous(u *unit) {
 	})
 }
 
-// keepsVolumes reports whether the anonymous volumes of the unit's container must outlive it. If Podman could not inspect
-// the container, they are unknown, and are kept too.
+// keepsVolumes reports whether the anonymous volumes of the unit's container must outlive it. If Podman could not
+// inspect the container, they are unknown, and are kept too.
 func (w *Runner) keepsVolumes(u *unit) bool {
 	a := w.Anonymous()
 	recorded := func(name string) bool { return a.Index(name) >= 0 }
@@ -206,7 +211,8 @@ func (w *Runner) compareAnonymous(u *unit) {
 		return
 	}
 	has := func(match func(AnonymousVolume) bool) bool {
-		return slices.ContainsFunc(w.Anonymous(), func(v AnonymousVolume) bool { return match(v) && v.Slot == slotOf(*u.want) })
+		matchesInSlot := func(v AnonymousVolume) bool { return match(v) && v.Slot == slotOf(*u.want) }
+		return slices.ContainsFunc(w.Anonymous(), matchesInSlot)
 	}
 	if has(func(v AnonymousVolume) bool { return v.Next }) {
 		u.outdated = rehomed
@@ -215,8 +221,8 @@ func (w *Runner) compareAnonymous(u *unit) {
 	}
 }
 
-// inherit mounts a slot's volumes wherever the spec would get a new anonymous volume, except where the data above it has
-// those files.
+// inherit mounts a slot's volumes wherever the spec would get a new anonymous volume, except where the data above it
+// has those files.
 func (w *Runner) inherit(ctx context.Context, i workload.Instance, spec *podman.Spec) error {
 	kept := w.Anonymous().of(slotOf(i))
 	if len(kept) == 0 && (w.keeper == nil || !slices.ContainsFunc(i.Spec.Mounts, workload.Mount.HoldsData)) {
@@ -238,14 +244,19 @@ func (w *Runner) inherit(ctx context.Context, i workload.Instance, spec *podman.
 	for _, v := range volumes {
 		e.dirs[v.Name] = v.Mountpoint
 	}
-	maps.DeleteFunc(e.kept, func(_ string, v AnonymousVolume) bool { _, ok := e.dirs[v.Name]; return !ok }) // the user deleted it
+	// Forget the volumes that the user deleted.
+	maps.DeleteFunc(e.kept, func(_ string, v AnonymousVolume) bool {
+		_, ok := e.dirs[v.Name]
+		return !ok
+	})
 	if err := e.run(ctx, fresh); err != nil {
 		return err
 	}
 	if len(kept)+len(e.enclosed) == 0 {
 		return nil
 	}
-	spec.Mounts = slices.DeleteFunc(spec.Mounts, func(m podman.Mount) bool { return m.Type == podman.MountVolume && m.Source == "" })
+	isAnonymous := func(m podman.Mount) bool { return m.Type == podman.MountVolume && m.Source == "" }
+	spec.Mounts = slices.DeleteFunc(spec.Mounts, isAnonymous)
 	for _, m := range fresh {
 		m.Source = e.kept[m.Target].Name
 		if !slices.Contains(e.enclosed, m.Target) {

@@ -25,7 +25,8 @@ func (w *Runner) unmetElsewhere(u *unit) workload.Text {
 		}
 		if w.now < u.coldUntil {
 			w.deadline(u.coldUntil)
-			return workload.Say("waiting up to ", span(workload.DependencyTimeout), " for ", d.Service, " on another node")
+			limit := span(workload.DependencyTimeout)
+			return workload.Say("waiting up to ", limit, " for ", d.Service, " on another node")
 		}
 	}
 	return noReason
@@ -36,7 +37,8 @@ func (w *Runner) SetAddresses(own map[netip.Addr]bool) {
 	w.changed(func(in *inbox) { in.addresses = own })
 }
 
-// readAddresses ends the backoff of the units that publish a port on an address that has just appeared, such as a VPN's.
+// readAddresses ends the backoff of the units that publish a port on an address that has just appeared,
+// such as a VPN's.
 func (w *Runner) readAddresses(in inbox) {
 	if in.addresses == nil {
 		return

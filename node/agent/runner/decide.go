@@ -85,7 +85,8 @@ func (w *Runner) stopAndRemove(u *unit) {
 	}
 	if before := w.dependent(u); before != nil && u.want == nil {
 		why := workload.Say("waiting for dependent ", before.id, " to stop first")
-		if u.runs() && u.state.Runs() { // as Stopping, it would share its traffic with a successor that does not run yet
+		// As Stopping, it would share its traffic with a successor that does not run yet.
+		if u.runs() && u.state.Runs() {
 			w.setState(u, u.state, why)
 		} else {
 			w.setStopping(u, why)
@@ -116,7 +117,8 @@ func (w *Runner) forget(u *unit) {
 	w.signal(u, workload.LifeGone, noReason)
 	delete(w.units, u.id)
 	w.reorder()
-	if w.up && (w.leavesNetwork(u) || hasScratch(u.instance().Spec) || len(u.instance().Homes)+len(w.Anonymous().of(slotOf(u.instance()))) > 0) {
+	if w.up && (w.leavesNetwork(u) || hasScratch(u.instance().Spec) ||
+		len(u.instance().Homes)+len(w.Anonymous().of(slotOf(u.instance()))) > 0) {
 		w.survey()
 	}
 }
@@ -127,7 +129,8 @@ func (w *Runner) keepStopped(u *unit, reason workload.Text) {
 	u.rested = u.rested || w.stoppedLocally(u)
 	u.restart = false
 	if w.stoppedLocally(u) {
-		u.cold, u.coldUntil = true, 0
+		u.cold = true
+		u.coldUntil = 0
 	}
 	if u.ctr == nil && !u.want.Stopped {
 		w.containerGone(u, workload.Say("container was removed"))
@@ -167,7 +170,8 @@ func (u *unit) finished() bool {
 		return false
 	case u.judged.Equal(u.ctr.StartedAt):
 		return u.verdict == verdictDone || u.verdict == verdictFailed && !u.want.Stopped
-	case u.want.Exclusive && !u.seenRunning && (u.ctr.CutOff || u.ctr.ExitCode > signalled): // most likely fenced when the lease expired
+	case u.want.Exclusive && !u.seenRunning && (u.ctr.CutOff || u.ctr.ExitCode > signalled):
+		// Most likely fenced when the lease expired.
 		return false
 	}
 	return u.want.Spec.Restart.Policy == workload.RestartNo
@@ -178,7 +182,8 @@ const signalled = 128
 
 // reconcileRunning reconciles a unit whose container is running.
 func (w *Runner) reconcileRunning(u *unit) {
-	u.cold, u.coldUntil = false, 0
+	u.cold = false
+	u.coldUntil = 0
 	switch u.state {
 	case workload.StateRunning, workload.StateHealthy, workload.StateUnhealthy:
 		if u.run != u.ctr.StartedAt { // restarted outside Piccolo

@@ -10,7 +10,8 @@ import (
 )
 
 // notInternet is an nft set of the private, shared, link-local, multicast and reserved IPv4 ranges.
-const notInternet = "{ 0.0.0.0/8, 10.0.0.0/8, 100.64.0.0/10, 127.0.0.0/8, 169.254.0.0/16, 172.16.0.0/12, 192.168.0.0/16, 224.0.0.0/3 }"
+const notInternet = "{ 0.0.0.0/8, 10.0.0.0/8, 100.64.0.0/10, 127.0.0.0/8, 169.254.0.0/16, " +
+	"172.16.0.0/12, 192.168.0.0/16, 224.0.0.0/3 }"
 
 // egressRules returns the nftables script that restricts an instance's outbound traffic, or "" if it is unrestricted.
 // The script is for the container's own network namespace. There the rules last exactly as long as the container runs,
@@ -50,7 +51,8 @@ func egressRules(i workload.Instance) string {
 		w("ip daddr { %s, %s } "+port+" accept", r, topology.OverflowRange(), 53)
 		w("ip daddr %s accept", r.Services())
 		w(containers, r, topology.LastHost+1, topology.FirstHost, topology.LastHost)
-		w(containers, topology.OverflowRange(), topology.LastOverflowHost+1, topology.FirstHost, topology.LastOverflowHost)
+		w(containers, topology.OverflowRange(),
+			topology.LastOverflowHost+1, topology.FirstHost, topology.LastOverflowHost)
 	}
 	w("meta l4proto tcp reject with tcp reset\nreject\n}\n}")
 	return b.String()

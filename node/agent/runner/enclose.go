@@ -22,7 +22,8 @@ type Keeper interface {
 	Protected(instance string) []string
 	// Enclosed reports whether the directory sub of dir is marked.
 	Enclosed(dir, sub string) bool
-	// Enclose copies a volume to the directory sub of dir, and marks that. Without replace, it copies nothing if there are files.
+	// Enclose copies a volume to the directory sub of dir, and marks that. Without replace, it copies
+	// nothing if there are files.
 	Enclose(ctx context.Context, volume, dir, sub string, replace bool) error
 	// VolumesChanged is called when Podman's volumes or the result of Anonymous change. It must not block.
 	VolumesChanged()
@@ -40,7 +41,9 @@ func (w *Runner) protects(i workload.Instance, target string) bool {
 // unenclosed reports whether the unit's container has an anonymous volume that should be enclosed.
 func (w *Runner) unenclosed(u *unit) bool {
 	return w.keeper != nil && len(w.keeper.Protected(u.id)) > 0 &&
-		slices.ContainsFunc(slices.Collect(maps.Keys(anonymousOf(u.ctr, *u.want))), func(target string) bool { return w.protects(*u.want, target) })
+		slices.ContainsFunc(slices.Collect(maps.Keys(anonymousOf(u.ctr, *u.want))), func(target string) bool {
+			return w.protects(*u.want, target)
+		})
 }
 
 // enclosure prepares the anonymous volumes of one new container.
@@ -116,7 +119,8 @@ func (e *enclosure) locate(target string) (dir, sub string, above workload.Mount
 		v := i.Volumes[above.Source]
 		dir = cmp.Or(v.Bound(), e.dirs[workload.VolumeName(i.App, above.Source, v)])
 	}
-	return cmp.Or(i.Homes[above.Source].Dir, dir), path.Join(above.Subpath, strings.TrimPrefix(target, above.Target)), above
+	subpath := path.Join(above.Subpath, strings.TrimPrefix(target, above.Target))
+	return cmp.Or(i.Homes[above.Source].Dir, dir), subpath, above
 }
 
 // enclose copies the slot's volume, or else the image's files.
@@ -131,8 +135,8 @@ func (e *enclosure) enclose(ctx context.Context, v AnonymousVolume, target, dir,
 	return e.keeper.Enclose(ctx, volume, dir, sub, v.Name != "")
 }
 
-// seed initializes a container that never starts. Podman then gives new volumes, also the one above, the image's files and
-// owners.
+// seed initializes a container that never starts. Podman then gives new volumes, also the one above, the
+// image's files and owners.
 func (e *enclosure) seed(ctx context.Context) error {
 	if e.seeds != nil {
 		return nil
@@ -140,9 +144,17 @@ func (e *enclosure) seed(ctx context.Context) error {
 	e.seeds = map[string]string{}
 	s := e.spec
 	id, err := e.opts.Podman.Create(ctx, podman.Spec{
-		Name: e.seedName(), Image: s.Image, Command: s.Command, Entrypoint: s.Entrypoint, Env: s.Env, User: s.User, WorkDir: s.WorkDir,
-		Mounts: s.Mounts, NetworkMode: "none", LogDriver: "none",
-		Labels: map[string]string{workload.LabelCluster: e.opts.Cluster, workload.LabelApp: e.instance.App, labelOneOff: e.id},
+		Name:        e.seedName(),
+		Image:       s.Image,
+		Command:     s.Command,
+		Entrypoint:  s.Entrypoint,
+		Env:         s.Env,
+		User:        s.User,
+		WorkDir:     s.WorkDir,
+		Mounts:      s.Mounts,
+		NetworkMode: "none",
+		LogDriver:   "none",
+		Labels:      map[string]string{workload.LabelCluster: e.opts.Cluster, workload.LabelApp: e.instance.App, labelOneOff: e.id},
 	})
 	if err != nil {
 		return err
@@ -163,7 +175,8 @@ func (e *enclosure) removeSeeds(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), operationTimeout)
 	defer cancel()
-	if err := e.opts.Podman.Remove(ctx, e.seedName(), true, true); err != nil { // the next attempt or daemon tries again
+	// If this fails, the next attempt or daemon tries again.
+	if err := e.opts.Podman.Remove(ctx, e.seedName(), true, true); err != nil {
 		e.opts.Logger.Warn("cannot remove a temporary container", "container", e.seedName(), "error", err)
 	}
 }

@@ -17,8 +17,8 @@ const briefRun = 10 * time.Second
 // disabled is the reason of an instance whose enable rules are off.
 var disabled = workload.Text{Plain: "disabled by its rule"}
 
-// Job is a request for one run of an instance with workload.GateJob. It names a slot, because the instance may be replaced
-// before the run starts.
+// Job is a request for one run of an instance with workload.GateJob. It names a slot, because the instance may be
+// replaced before the run starts.
 type Job struct {
 	App, Service, Slot string
 	// Timeout includes the wait for the container and its dependencies, and the retries of the restart policy.
@@ -29,7 +29,8 @@ type Job struct {
 	SameBoot bool
 }
 
-// NotStarted is the error of a run whose instance was stopped or removed first. Masters recognize it, so it must not change.
+// NotStarted is the error of a run whose instance was stopped or removed first. Masters recognize it, so it
+// must not change.
 const NotStarted = "stopped before it started"
 
 // job is a Job in progress.
@@ -113,14 +114,16 @@ func (w *Runner) claim(u *unit) {
 		return
 	}
 	j := w.jobs[at]
-	j.unit, u.job = u, j
+	j.unit = u
+	u.job = j
 	w.turns++
 	u.allowImmediateStart()
 	switch {
 	case u.runs(), !j.Resume.IsZero() && !u.ctr.StartedAt.Before(j.Resume):
 		u.jobStarted()
 	case j.SameBoot: // Podman knows of no start, so the run was still waiting
-	case !j.Resume.IsZero() && u.want.Spec.Restart.Policy == workload.RestartNo: // Podman may have lost the record of the start
+	case !j.Resume.IsZero() && u.want.Spec.Restart.Policy == workload.RestartNo:
+		// Podman may have lost the record of the start.
 		j.problem = workload.Say("interrupted when the node or its daemon went down")
 	}
 }
@@ -161,7 +164,8 @@ func (w *Runner) supervise(j *job) {
 	case j.problem != noReason:
 		w.endJob(j, j.problem)
 	case !j.started && (barred || late):
-		j.unit, u.job = nil, nil
+		j.unit = nil
+		u.job = nil
 		w.awaitUnit(j, late)
 	case !j.started:
 		if u.state == workload.StateBackOff && u.want.Spec.Restart.Policy == workload.RestartNo {
@@ -188,7 +192,8 @@ func (w *Runner) awaitUnit(j *job, late bool) {
 		w.endJob(j, workload.Say(NotStarted))
 	case late:
 		u := w.order[at]
-		w.endJob(j, workload.Say("did not start within "+span(j.Timeout)+": ", cmp.Or(workload.Say(u.want.Wait), u.reason, workload.Say(u.state))))
+		cause := cmp.Or(workload.Say(u.want.Wait), u.reason, workload.Say(u.state))
+		w.endJob(j, workload.Say("did not start within "+span(j.Timeout)+": ", cause))
 	}
 }
 
@@ -217,8 +222,8 @@ func (w *Runner) endJob(j *job, problem workload.Text) {
 	})
 }
 
-// mayFinishRun reports whether an unplanned unit may complete its run, because a job that does not need its resources has
-// replaced it on this node.
+// mayFinishRun reports whether an unplanned unit may complete its run, because a job that does not need its resources
+// has replaced it on this node.
 func (w *Runner) mayFinishRun(u *unit) bool {
 	if u.want != nil || u.job == nil || !u.runs() {
 		return false
@@ -257,5 +262,7 @@ func (w *Runner) hideRun(u *unit, s *workload.InstanceStatus) {
 	s.StartedAt = nil
 	s.Log = nil
 	s.NoVolumes = false
-	s.ExitCode, s.Restarts, s.Failures = 0, 0, 0
+	s.ExitCode = 0
+	s.Restarts = 0
+	s.Failures = 0
 }

@@ -67,7 +67,8 @@ type checkHistory struct {
 func (t *checkHistory) count(c *workload.HealthCheck, passed bool, lasted time.Duration) (unhealthy bool) {
 	switch {
 	case passed:
-		t.passed, t.failed = true, 0
+		t.passed = true
+		t.failed = 0
 	case t.passed || lasted >= checksCountAfter(c):
 		t.failed++
 	}
@@ -232,7 +233,9 @@ type checkFunc func(context.Context, podman.Container, []string, time.Duration) 
 
 // check runs one check in the background, independently of the unit's operations, and passes the result to record. A
 // check that could not run does not count as a failure.
-func (w *Runner) check(u *unit, p *probe, c workload.HealthCheck, do checkFunc, record func(*unit, workload.HealthCheck, finding)) {
+func (w *Runner) check(
+	u *unit, p *probe, c workload.HealthCheck, do checkFunc, record func(*unit, workload.HealthCheck, finding),
+) {
 	container := *u.ctr
 	run := u.ctr.StartedAt
 	next := p.checkHistory
@@ -273,10 +276,12 @@ type finding struct {
 const checkSlack = time.Second
 
 // healthcheck runs one check. last is true if a failure would make the container unhealthy.
-func (w *Runner) healthcheck(ctx context.Context, do checkFunc, container podman.Container, c workload.HealthCheck, last bool) (f finding) {
+func (w *Runner) healthcheck(
+	ctx context.Context, do checkFunc, container podman.Container, c workload.HealthCheck, last bool,
+) (f finding) {
 	timeout := time.Duration(c.Timeout)
 	if !c.Dials() {
-		release, err := takeSlot(ctx, w.checks)
+		release, err := acquireSlot(ctx, w.checks)
 		if err != nil {
 			return finding{err: err}
 		}
@@ -330,8 +335,8 @@ const (
 )
 
 // startAllowance returns how long a run that has never passed its check is spared a restart. It doubles with each
-// failure, so that a slow start eventually finishes. A live probe, which may be nil, asks for restarts, so its own limit
-// applies to the first attempt.
+// failure, so that a slow start eventually finishes. A live probe, which may be nil, asks for restarts, so its own
+// limit applies to the first attempt.
 func startAllowance(live *workload.HealthCheck, failures int) time.Duration {
 	doublings := min(failures, maxDoublings)
 	switch {

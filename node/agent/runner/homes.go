@@ -46,8 +46,8 @@ func (w *Runner) compareHomes(u *unit) {
 
 // withHomes returns i with the directories of its Homes in place of the volumes and host paths that they override.
 //
-// A volume becomes a bind mount, because Podman resets the owner of a volume on its first use on each node. Only an empty
-// directory, which gets the image's files, and a subpath, which Podman must resolve, need a volume that binds it.
+// A volume becomes a bind mount, because Podman resets the owner of a volume on its first use on each node. Only an
+// empty directory, which gets the image's files, and a subpath, which Podman must resolve, need a volume that binds it.
 func (w *Runner) withHomes(ctx context.Context, i workload.Instance) (workload.Instance, error) {
 	if len(i.Homes) == 0 {
 		return i, nil
@@ -75,7 +75,13 @@ func (w *Runner) withHomes(ctx context.Context, i workload.Instance) (workload.I
 			}
 			i.Volumes[m.Source] = workload.Volume{Name: name, External: true}
 		default:
-			m = workload.Mount{Type: workload.MountBind, Source: h.Dir, Target: m.Target, ReadOnly: m.ReadOnly, SELinux: "z"}
+			m = workload.Mount{
+				Type:     workload.MountBind,
+				Source:   h.Dir,
+				Target:   m.Target,
+				ReadOnly: m.ReadOnly,
+				SELinux:  "z",
+			}
 		}
 		i.Spec.Mounts[n] = m
 	}

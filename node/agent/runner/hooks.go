@@ -23,14 +23,14 @@ const (
 	postStartTimeout = 2 * time.Hour
 )
 
-// hookRecord is the progress of one container's hooks. The main loop owns the records. An operation gets a copy, and saves
-// it after each hook, so that the next daemon continues where this one stopped.
+// hookRecord is the progress of one container's hooks. The main loop owns the records. An operation gets a copy, and
+// saves it after each hook, so that the next daemon continues where this one stopped.
 type hookRecord struct {
 	Container string `json:"container"`
 	// Boot is Options.BootID. After a reboot, all hooks run again.
 	Boot string `json:"boot"`
-	// Steps counts the pre_start hooks that have succeeded after the run that began at After. Step is the container of the
-	// next one, if it exists. Rested means that the service was stopped on purpose since.
+	// Steps counts the pre_start hooks that have succeeded after the run that began at After. Step is the container of
+	// the next one, if it exists. Rested means that the service was stopped on purpose since.
 	After  time.Time `json:"after,omitzero"`
 	Steps  int       `json:"steps,omitempty"`
 	Step   string    `json:"step,omitempty"`
@@ -51,7 +51,8 @@ func loadHooks(o Options) map[string]hookRecord {
 	for _, entry := range entries {
 		var r hookRecord
 		path := filepath.Join(o.HookDir, entry.Name())
-		if text, err := os.ReadFile(path); err == nil && json.Unmarshal(text, &r) == nil && r.Boot == o.BootID && r.Container == entry.Name() {
+		text, err := os.ReadFile(path)
+		if err == nil && json.Unmarshal(text, &r) == nil && r.Boot == o.BootID && r.Container == entry.Name() {
 			all[r.Container] = r
 		} else {
 			_ = os.Remove(path) // the next daemon tries again
@@ -73,7 +74,8 @@ func (w *Runner) saveHooks(r hookRecord) {
 		err = os.Rename(path+".new", path)
 	}
 	if err != nil {
-		w.opts.Logger.Warn("cannot save the progress of hooks; a restart of the daemon may repeat them", "container", r.Container, "error", err)
+		w.opts.Logger.Warn("cannot save the progress of hooks; a restart of the daemon may repeat them",
+			"container", r.Container, "error", err)
 	}
 }
 
@@ -86,7 +88,8 @@ func (w *Runner) sweepHooks() {
 		}
 		delete(w.hooks, id)
 		if w.opts.HookDir != "" {
-			w.operations.Go(func() { _ = os.Remove(filepath.Join(w.opts.HookDir, id)) }) // or the next daemon removes it
+			// If this fails, the next daemon removes the file.
+			w.operations.Go(func() { _ = os.Remove(filepath.Join(w.opts.HookDir, id)) })
 		}
 	}
 }
@@ -94,7 +97,9 @@ func (w *Runner) sweepHooks() {
 // hooksOfRun returns the record of the unit's running container, and whether it already described this run.
 func (w *Runner) hooksOfRun(u *unit) (r hookRecord, known bool) {
 	r = w.hooks[u.ctr.ID]
-	if known = r.Run.Equal(u.ctr.StartedAt) || u.ctr.StartedAt.IsZero(); !known { // zero if Podman cannot inspect the container
+	// StartedAt is zero if Podman cannot inspect the container.
+	known = r.Run.Equal(u.ctr.StartedAt) || u.ctr.StartedAt.IsZero()
+	if !known {
 		s := u.instance().Spec
 		r.Container = u.ctr.ID
 		r.Run = u.ctr.StartedAt
@@ -116,8 +121,9 @@ func (w *Runner) abandonsHooks(u *unit) bool {
 	return u.want.Gate == workload.GateRule && known && !on
 }
 
-// postStart runs the next post_start hook of a running container, and reports whether the unit must wait. Until all have
-// succeeded, the instance is Starting and gets no traffic. If one fails, the container is stopped as if it had failed.
+// postStart runs the next post_start hook of a running container, and reports whether the unit must wait.
+// Until all have succeeded, the instance is Starting and gets no traffic. If one fails, the container is
+// stopped as if it had failed.
 func (w *Runner) postStart(u *unit) bool {
 	s := u.want.Spec
 	if len(s.PostStart)+len(s.PreStop) == 0 || u.ctr.State != podman.StateRunning || w.abandonsHooks(u) {
@@ -167,8 +173,9 @@ func (w *Runner) postStart(u *unit) bool {
 	return true
 }
 
-// preStop returns a function that runs the unit's pre_stop hooks, and returns what remains of the grace period. The hooks
-// count toward it, because another node may take over when it ends. A failure is reported, and the stop continues.
+// preStop returns a function that runs the unit's pre_stop hooks, and returns what remains of the grace
+// period. The hooks count toward it, because another node may take over when it ends. A failure is
+// reported, and the stop continues.
 func (w *Runner) preStop(u *unit) func(ctx context.Context, grace time.Duration) time.Duration {
 	i := u.instance()
 	if !u.runs() || !i.Spec.HasHooks() && w.hooks[u.ctr.ID].Container == "" {
@@ -208,7 +215,13 @@ func (w *Runner) preStop(u *unit) func(ctx context.Context, grace time.Duration)
 func (w *Runner) execHook(ctx context.Context, container, name string, h workload.Hook) (workload.Text, error) {
 	var out lastOutput
 	code, err := w.opts.Podman.Exec(ctx, container, podman.ExecOptions{
-		Command: h.Command, Env: h.Env, User: h.User, WorkDir: h.WorkingDir, Privileged: h.Privileged, Stdout: &out, Stderr: &out,
+		Command:    h.Command,
+		Env:        h.Env,
+		User:       h.User,
+		WorkDir:    h.WorkingDir,
+		Privileged: h.Privileged,
+		Stdout:     &out,
+		Stderr:     &out,
 	})
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):

@@ -74,7 +74,10 @@ func (e *exitHistory) nextDelay(r workload.Restart) time.Duration {
 }
 
 // forget resets the failure count and the backoff.
-func (e *exitHistory) forget() { e.failures, e.delays = 0, nil }
+func (e *exitHistory) forget() {
+	e.failures = 0
+	e.delays = nil
+}
 
 // ended describes how a container exited.
 func ended(c *podman.Container) string {
@@ -137,14 +140,17 @@ func (w *Runner) judge(u *unit, log []string) {
 	restart := u.want.Spec.Restart
 	switch {
 	case cause == endingRest, cause == endingGone:
-		u.verdict, u.retryAt = verdictRetry, 0
+		u.verdict = verdictRetry
+		u.retryAt = 0
 		w.signalOrExplain(u, workload.StateStopped, workload.LifeDone, noReason)
 		return
 	case excused:
-		u.verdict, u.retryAt = verdictRetry, 0
+		u.verdict = verdictRetry
+		u.retryAt = 0
 		if restart.Policy == workload.RestartNo {
 			u.verdict = verdictFailed
-			w.signalOrExplain(u, workload.StateFailed, workload.LifeGivenUp, givenUp(workload.Say(ended(u.ctr)), restart, 0))
+			explanation := givenUp(workload.Say(ended(u.ctr)), restart, 0)
+			w.signalOrExplain(u, workload.StateFailed, workload.LifeGivenUp, explanation)
 		}
 		return
 	}

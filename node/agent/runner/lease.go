@@ -178,8 +178,8 @@ func (w *Runner) deadline(at time.Duration) {
 
 // Guard stops exclusive containers if this process dies or hangs.
 type Guard interface {
-	// Hold sends the fencer a lease deadline and its containers. Once Hold returns nil, the fencer enforces them even if
-	// this process dies. It blocks for at most about two seconds.
+	// Hold sends the fencer a lease deadline and its containers. Once Hold returns nil, the fencer enforces them even
+	// if this process dies. It blocks for at most about two seconds.
 	Hold(fencer.Lease) error
 	// Close disconnects from the fencer, which keeps enforcing the last Hold.
 	Close()
@@ -213,7 +213,11 @@ func (w *Runner) updateFencer() {
 		before := ""
 		for _, c := range []*podman.Container{u.ctr, u.hint} {
 			if c != nil && c.ID != before {
-				grant.Targets = append(grant.Targets, fencer.Target{Container: c.ID, Grace: grace(u), Signal: u.instance().Spec.StopSignal})
+				grant.Targets = append(grant.Targets, fencer.Target{
+					Container: c.ID,
+					Grace:     grace(u),
+					Signal:    u.instance().Spec.StopSignal,
+				})
 				before = c.ID
 			}
 		}

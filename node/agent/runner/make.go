@@ -105,7 +105,8 @@ func (w *Runner) make(u *unit) {
 			}
 		}
 		if err := w.opts.Paths.Check(i, nil); err != nil { // records the paths created with the container
-			w.opts.Logger.Warn("instance data may be missing right after container creation", "instance", u.id, "error", err)
+			w.opts.Logger.Warn("instance data may be missing right after container creation",
+				"instance", u.id, "error", err)
 		}
 		return w.after(ctx, u, id, func() {
 			u.fetched = false
@@ -123,12 +124,15 @@ func (w *Runner) unreadable(u *unit, id string) {
 	u.ctr = &podman.Container{ID: id, Name: u.id, State: podman.StateCreated}
 	u.uncertain = false
 	u.notBefore = 0
-	w.startFailed(u, fmt.Errorf("create container %s: %w: Podman cannot inspect the new container", u.id, podman.ErrContainerDamaged))
+	w.startFailed(u, fmt.Errorf("create container %s: %w: Podman cannot inspect the new container",
+		u.id, podman.ErrContainerDamaged))
 }
 
 // createFailed handles a failure to create a container.
 func (w *Runner) createFailed(u *unit, err error) {
-	u.touched, u.uncertain = true, true // the container may exist despite the error
+	// The container may exist despite the error.
+	u.touched = true
+	u.uncertain = true
 	u.fetched = false
 	w.suspectImage(u, err.Error())
 	w.failed(u, err)
@@ -136,11 +140,15 @@ func (w *Runner) createFailed(u *unit, err error) {
 
 // fetch gets the instance's image according to its pull policy, and rejects an image for another platform. pulled is
 // true if the image may have been downloaded.
-func (w *Runner) fetch(ctx context.Context, u *unit, i workload.Instance, suspect bool) (image podman.Image, pulled bool, err error) {
+func (w *Runner) fetch(
+	ctx context.Context, u *unit, i workload.Instance, suspect bool,
+) (image podman.Image, pulled bool, err error) {
 	o := podman.PullOptions{Policy: podman.PullPolicy(i.Spec.PullPolicy), Platform: i.Spec.Platform, Suspect: suspect}
-	o.FromCluster = o.Policy == podman.PullNever && strings.Contains(i.Spec.Image, "@") // the masters pin a pushed image
+	// The masters pin a pushed image.
+	o.FromCluster = o.Policy == podman.PullNever && strings.Contains(i.Spec.Image, "@")
 	if !suspect && o.Policy != podman.PullAlways {
-		image, err = w.opts.Podman.Pull(ctx, i.Spec.Image, podman.PullOptions{Policy: podman.PullNever, Platform: o.Platform}, func(string) {})
+		localOnly := podman.PullOptions{Policy: podman.PullNever, Platform: o.Platform}
+		image, err = w.opts.Podman.Pull(ctx, i.Spec.Image, localOnly, func(string) {})
 		mayNotPull := o.Policy == podman.PullNever && !o.FromCluster
 		imageMissing := errors.Is(err, podman.ErrImageNotFound) || errors.Is(err, podman.ErrWrongPlatform)
 		if mayNotPull || !imageMissing {
@@ -150,7 +158,8 @@ func (w *Runner) fetch(ctx context.Context, u *unit, i workload.Instance, suspec
 	w.post(ctx, func() {
 		w.signalOrExplain(u, workload.StatePulling, workload.LifePull, noReason)
 		if suspect {
-			w.setState(u, u.state, workload.Say("image may be damaged on this node's disk; verifying it and pulling it again if needed"))
+			why := workload.Say("image may be damaged on this node's disk; verifying it and pulling it again if needed")
+			w.setState(u, u.state, why)
 		}
 	})
 	if err := w.pulls.Acquire(ctx, 1); err != nil {
@@ -195,7 +204,8 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 			return "", err
 		}
 		if v.Name == "" && ofAnotherApp(found.Labels, i.App) {
-			return "", fmt.Errorf("volume %s on this node belongs to another app; rename %s in the Compose file", found.Name, name)
+			return "", fmt.Errorf("volume %s on this node belongs to another app; rename %s in the Compose file",
+				found.Name, name)
 		}
 	}
 	if homed, err = w.withShared(ctx, homed, network); err != nil {
@@ -250,24 +260,30 @@ func (w *Runner) made(ctx context.Context, i workload.Instance, conflict error) 
 	case err != nil:
 		return "", conflict
 	case !w.belongsToCluster(c):
-		return "", fmt.Errorf("name %s is in use by a container that this cluster does not manage: %w", i.ID, errPermanent)
+		return "", fmt.Errorf("name %s is in use by a container that this cluster does not manage: %w",
+			i.ID, errPermanent)
 	}
 	return c.ID, nil
 }
 
 // recordImageCheck records the image's health check.
 func (u *unit) recordImageCheck(image podman.Image) {
-	u.imageKnown, u.image = true, nil
+	u.imageKnown = true
+	u.image = nil
 	if c := image.HealthCheck; c != nil {
 		u.image = &workload.HealthCheck{
-			Test: c.Test, Interval: topology.Duration(c.Interval), Timeout: topology.Duration(c.Timeout), Retries: c.Retries,
-			StartPeriod: topology.Duration(c.StartPeriod), StartInterval: topology.Duration(c.StartInterval),
+			Test:          c.Test,
+			Interval:      topology.Duration(c.Interval),
+			Timeout:       topology.Duration(c.Timeout),
+			Retries:       c.Retries,
+			StartPeriod:   topology.Duration(c.StartPeriod),
+			StartInterval: topology.Duration(c.StartInterval),
 		}
 	}
 }
 
-// ErrNoMaster means that an instance needs something from the masters, which they cannot provide right now. The instance
-// is retried, but has not failed.
+// ErrNoMaster means that an instance needs something from the masters, which they cannot provide right now. The
+// instance is retried, but has not failed.
 var ErrNoMaster = errors.New("no master is reachable")
 
 // Files stores the contents of secrets and configs in RAM on the node.
@@ -302,10 +318,11 @@ func (w *Runner) checkDataPresent(ctx context.Context, i workload.Instance) erro
 	return w.opts.Paths.Check(i, dirs)
 }
 
-// mustWaitForData records the result of a path check made when pathChanges was asOf, and reports whether the unit must wait for
-// its data.
+// mustWaitForData records the result of a path check made when pathChanges was asOf, and reports whether the unit must
+// wait for its data.
 func (w *Runner) mustWaitForData(u *unit, err error, asOf int) bool {
-	u.missing, u.missingAt = "", asOf
+	u.missing = ""
+	u.missingAt = asOf
 	if gone, ok := errors.AsType[*hostpath.MissingError](err); ok {
 		u.missing = gone.Error()
 	}
@@ -385,7 +402,8 @@ func (w *Runner) examined(u *unit) workload.Text {
 		switch {
 		case o == u || o.want == nil || o.want.Spec.Image != u.want.Spec.Image:
 		case u.suspect && (o.failsToRun() || o.busy == opMake):
-			return workload.Say("image may be damaged on this node's disk; waiting for ", workload.OtherInstance(o.id), " to release it for verification")
+			return workload.Say("image may be damaged on this node's disk; waiting for ",
+				workload.OtherInstance(o.id), " to release it for verification")
 		case !u.suspect && w.dueToVerify(o, o.want.Spec.Image):
 			return workload.Say("image may be damaged on this node's disk; verifying it")
 		}
@@ -393,8 +411,8 @@ func (w *Runner) examined(u *unit) workload.Text {
 	return noReason
 }
 
-// emptyForRoot reports whether a container that runs as root mounts a volume with nocopy. Podman would give a new volume the
-// owner of the image's directory, where root cannot write once it has dropped its capabilities.
+// emptyForRoot reports whether a container that runs as root mounts a volume with nocopy. Podman would give a new
+// volume the owner of the image's directory, where root cannot write once it has dropped its capabilities.
 func (w *Runner) emptyForRoot(ctx context.Context, s workload.ContainerSpec, volume string) bool {
 	if !slices.ContainsFunc(s.Mounts, func(m workload.Mount) bool { return m.NoCopy && m.Source == volume }) {
 		return false

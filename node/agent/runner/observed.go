@@ -82,7 +82,8 @@ func same(a, b *podman.Container) bool {
 		return a == b
 	}
 	x, y := *a, *b
-	x.Health, y.Health = "", "" // changed by Piccolo's own checks
+	// Piccolo's own checks change the health.
+	x.Health, y.Health = "", ""
 	return reflect.DeepEqual(x, y)
 }
 
@@ -149,7 +150,8 @@ func (w *Runner) compareShares() {
 }
 
 func (w *Runner) surveyed(volumes []podman.Volume, networks []podman.Network) {
-	names, connected := []string{}, []string{}
+	names := []string{}
+	connected := []string{}
 	before := w.listed
 	anonymous := w.Anonymous()
 	w.listed = nil
@@ -173,7 +175,8 @@ func (w *Runner) surveyed(volumes []podman.Volume, networks []podman.Network) {
 	}
 	w.mu.Lock()
 	same := slices.Equal(names, w.volumes) && slices.Equal(connected, w.networkNames)
-	w.volumes, w.networkNames = names, connected
+	w.volumes = names
+	w.networkNames = connected
 	w.mu.Unlock()
 	if !same {
 		w.opts.OnChange()

@@ -15,8 +15,8 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// labelOneOff marks a one-off container with the ID of the Runner that created it. To the next Runner it is an unplanned
-// container, which is removed.
+// labelOneOff marks a one-off container with the ID of the Runner that created it. To the next Runner it is an
+// unplanned container, which is removed.
 const labelOneOff = "io.piccolo.one-off"
 
 // removeAgain is the delay between attempts to remove a one-off container.
@@ -114,7 +114,8 @@ func (o *oneOff) instance(r workload.ExecRequest) workload.Instance {
 	s.TTY = r.TTY
 	s.StdinOpen = r.Stdin
 	if r.NoEntrypoint {
-		s.Entrypoint, s.Command = r.Command, nil
+		s.Entrypoint = r.Command
+		s.Command = nil
 	} else if len(r.Command) > 0 {
 		s.Command = r.Command
 	}
@@ -124,8 +125,12 @@ func (o *oneOff) instance(r workload.ExecRequest) workload.Instance {
 	s.Expose = nil
 	s.Logging = &workload.Logging{Driver: "none"}
 	if o.network != "" { // these settings come with the network
-		s.Networks, s.Egress, s.ExtraHosts = nil, nil, nil
-		s.DNS, s.DNSSearch, s.DNSOptions = nil, nil, nil
+		s.Networks = nil
+		s.Egress = nil
+		s.ExtraHosts = nil
+		s.DNS = nil
+		s.DNSSearch = nil
+		s.DNSOptions = nil
 		s.Sysctls = maps.Clone(s.Sysctls)
 		maps.DeleteFunc(s.Sysctls, func(name, _ string) bool { return strings.HasPrefix(name, "net.") })
 	}
@@ -168,7 +173,8 @@ func (w *Runner) blocksChange(o *oneOff, u *unit) bool {
 	return o.barred == noReason || u.want.StopMark != o.of.StopMark
 }
 
-// awaitOneOffs stops the commands that are in the way of a change to their unit, and reports whether the unit must wait.
+// awaitOneOffs stops the commands that are in the way of a change to their unit, and reports whether the
+// unit must wait.
 func (w *Runner) awaitOneOffs(u *unit) (waits bool) {
 	for _, o := range u.oneOffs {
 		if w.blocksChange(o, u) {

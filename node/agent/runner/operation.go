@@ -46,20 +46,24 @@ const (
 
 // operation runs do in the background, then calls the function that do returns on the main loop. The timeout, limit,
 // starts once one of slots is acquired. slots may be nil.
-func (w *Runner) operation(u *unit, name string, slots *semaphore.Weighted, limit time.Duration, do func(ctx context.Context) func()) {
+func (w *Runner) operation(
+	u *unit, name string, slots *semaphore.Weighted, limit time.Duration, do func(ctx context.Context) func(),
+) {
 	ctx, cancel := context.WithCancel(w.ctx)
-	u.busy, u.cancel = name, cancel
+	u.busy = name
+	u.cancel = cancel
 	w.operations.Go(func() {
 		defer cancel()
 		outcome := func() {}
-		if release, err := takeSlot(ctx, slots); err == nil {
+		if release, err := acquireSlot(ctx, slots); err == nil {
 			bounded, stop := context.WithTimeout(ctx, limit)
 			outcome = do(bounded)
 			stop()
 			release()
 		}
 		w.post(w.ctx, func() {
-			u.busy, u.cancel = "", nil
+			u.busy = ""
+			u.cancel = nil
 			outcome()
 		})
 	})
@@ -134,7 +138,8 @@ func (w *Runner) put(u *unit, c *podman.Container) {
 		w.resumeUnfinished(u)
 		return
 	}
-	u.fetched = u.fetched || u.outdated != "" // skip the pull: the registry may not resolve while a DNS container is recreated
+	// Skip the pull: the registry may not resolve while a DNS container is recreated.
+	u.fetched = u.fetched || u.outdated != ""
 	u.judged = time.Time{}
 	u.failedStarts = 0
 	u.refused = 0
@@ -233,7 +238,9 @@ func (w *Runner) startFailed(u *unit, err error) {
 	}
 	if damaged { // not an instance failure; if the replacement is damaged too, suspect the image
 		u.failedStarts = maxFailedStarts
-		u.uncertain, u.notBefore = false, 0 // skip the inspection, which may fail too
+		// Skip the inspection, which may fail too.
+		u.uncertain = false
+		u.notBefore = 0
 		u.pause.Reset()
 		w.opts.Logger.Warn("container is damaged on disk; recreating it", "instance", u.id, "error", err)
 		return
@@ -285,7 +292,8 @@ func (w *Runner) remove(u *unit) {
 
 // collectExitReason reads the last lines of an exited container, then calls judge.
 func (w *Runner) collectExitReason(u *unit) {
-	id, run := u.ctr.ID, u.ctr.StartedAt
+	id := u.ctr.ID
+	run := u.ctr.StartedAt
 	w.operation(u, opCollectExitReason, w.inspects, exitReasonTime, func(ctx context.Context) func() {
 		lines := w.lastLines(ctx, id, time.Time{})
 		return func() {
@@ -300,7 +308,8 @@ func (w *Runner) collectExitReason(u *unit) {
 // lastLines returns the last log lines of a container that are not older than since, or nil if they cannot be read.
 func (w *Runner) lastLines(ctx context.Context, id string, since time.Time) []string {
 	var lines []string
-	err := w.opts.Podman.Logs(ctx, id, podman.LogOptions{Tail: workload.MaxFailureLog, Since: since}, func(l podman.LogLine) error {
+	tail := podman.LogOptions{Tail: workload.MaxFailureLog, Since: since}
+	err := w.opts.Podman.Logs(ctx, id, tail, func(l podman.LogLine) error {
 		lines = append(lines, clip(l.Text, workload.MaxFailureLine))
 		if len(lines) > workload.MaxFailureLog {
 			lines = lines[1:]
@@ -327,7 +336,8 @@ func (w *Runner) fetchHealthCheck(u *unit) bool {
 		switch {
 		case o.ctr == nil || o.ctr.ImageID != ref:
 		case o.imageKnown:
-			u.imageKnown, u.image = true, o.image
+			u.imageKnown = true
+			u.image = o.image
 			w.turns++
 			return true
 		case o.busy == opLearn:
@@ -359,7 +369,8 @@ func (w *Runner) fetchHealthCheck(u *unit) bool {
 func (w *Runner) failed(u *unit, err error) {
 	switch {
 	case errors.Is(err, podman.ErrDown), errors.Is(err, context.Canceled):
-		u.uncertain, u.touched = true, true
+		u.uncertain = true
+		u.touched = true
 		w.postpone(u, err)
 		return
 	case errors.Is(err, podman.ErrNotFound):
@@ -401,7 +412,8 @@ func (w *Runner) syncStorage() {
 	if !w.unsettled || w.settling || slices.ContainsFunc(w.order, making) {
 		return
 	}
-	w.unsettled, w.settling = false, true
+	w.unsettled = false
+	w.settling = true
 	w.operations.Go(func() {
 		ctx, cancel := context.WithTimeout(w.ctx, operationTimeout)
 		defer cancel()
@@ -409,7 +421,8 @@ func (w *Runner) syncStorage() {
 		w.post(w.ctx, func() {
 			w.settling = false
 			if err != nil {
-				w.opts.Logger.Warn("cannot sync Podman's storage; a power cut in the next seconds may corrupt it", "error", err)
+				w.opts.Logger.Warn("cannot sync Podman's storage; a power cut in the next seconds may corrupt it",
+					"error", err)
 			}
 		})
 	})

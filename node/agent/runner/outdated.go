@@ -102,7 +102,8 @@ func (w *Runner) unchanged(i *workload.Instance) workload.Text {
 	}
 	for _, use := range i.Spec.Networks {
 		if at, ok := w.joined[i.App+"/"+use.Name]; ok {
-			return workload.Say("network ", at, " will be updated when ", workload.OtherApp(w.guest(i.App, at)), " stops using it")
+			otherApp := workload.OtherApp(w.guest(i.App, at))
+			return workload.Say("network ", at, " will be updated when ", otherApp, " stops using it")
 		}
 	}
 	return noReason
@@ -205,7 +206,8 @@ func (w *Runner) networks(ctx context.Context, i workload.Instance) (map[string]
 		want := networkOf(w.opts.Cluster, i.App, name, n)
 		found, err := w.opts.Podman.EnsureNetwork(ctx, want)
 		if n.Name == "" && ofAnotherApp(found.Labels, i.App) {
-			return nil, fmt.Errorf("network %s on this node belongs to another app; rename %s in the Compose file", want.Name, name)
+			return nil, fmt.Errorf("network %s on this node belongs to another app; rename %s in the Compose file",
+				want.Name, name)
 		}
 		if replaceable(want, found, err) {
 			switch removed := w.opts.Podman.RemoveNetwork(ctx, want.Name); {
@@ -221,7 +223,8 @@ func (w *Runner) networks(ctx context.Context, i workload.Instance) (map[string]
 				found, err = w.opts.Podman.EnsureNetwork(ctx, want)
 			}
 			if err != nil && held != "" {
-				return nil, fmt.Errorf("network %s overlaps %s and has leftover containers; if you do not need them, run %s",
+				return nil, fmt.Errorf("network %s overlaps %s and has leftover containers; "+
+					"if you do not need them, run %s",
 					held, want.Name, sshhint.Command(w.host(), "podman", "network", "rm", "-f", held))
 			}
 		}
@@ -316,7 +319,8 @@ func deviceNumbers(devices []workload.Device) string {
 		}
 		_ = filepath.WalkDir(path, func(name string, _ fs.DirEntry, err error) error {
 			var s unix.Stat_t
-			if err == nil && unix.Stat(name, &s) == nil && (s.Mode&unix.S_IFMT == unix.S_IFCHR || s.Mode&unix.S_IFMT == unix.S_IFBLK) {
+			if err == nil && unix.Stat(name, &s) == nil &&
+				(s.Mode&unix.S_IFMT == unix.S_IFCHR || s.Mode&unix.S_IFMT == unix.S_IFBLK) {
 				all = append(all, fmt.Sprintf("%d:%d", unix.Major(uint64(s.Rdev)), unix.Minor(uint64(s.Rdev))))
 			}
 			return nil

@@ -19,8 +19,8 @@ func (u *unit) rank() int {
 	return u.want.Priority.Rank()
 }
 
-// priorityWait returns why u must wait for a unit of another priority, or "". It waits for displaced containers to free their
-// memory and, before its first start, for containers of a higher priority that are being started.
+// priorityWait returns why u must wait for a unit of another priority, or "". It waits for displaced containers to free
+// their memory and, before its first start, for containers of a higher priority that are being started.
 func (w *Runner) priorityWait(u *unit) string {
 	for _, o := range w.order {
 		firstStart := !o.seenRunning && (o.busy == opInspect || o.busy == opStart)

@@ -39,7 +39,8 @@ func failure(err error) workload.Text {
 // startFailure returns the status reason for a failed start.
 func startFailure(err error, s workload.ContainerSpec) workload.Text {
 	if address := missingAddress(err, s); address != "" {
-		return workload.Say(fmt.Sprintf("this node does not have the address %s; try: change or remove it in `ports`, or pin the service to a node that has it", address))
+		return workload.Say(fmt.Sprintf("this node does not have the address %s; "+
+			"try: change or remove it in `ports`, or pin the service to a node that has it", address))
 	}
 	return failure(err)
 }

@@ -77,7 +77,8 @@ func (w *Runner) observeDirectly(u *unit) {
 	if w.opts.Exited != nil && u.ctr.PID > 0 {
 		if w.opts.Exited(u.ctr.PID) {
 			u.stop()
-			w.signalOrExplain(u, workload.StateUnhealthy, workload.LifeIll, workload.ReasonImpaired.Say("exited, and cannot be restarted until Podman responds"))
+			why := workload.ReasonImpaired.Say("exited, and cannot be restarted until Podman responds")
+			w.signalOrExplain(u, workload.StateUnhealthy, workload.LifeIll, why)
 			return
 		}
 		w.deadline(w.now + exitAgain)
@@ -91,6 +92,7 @@ func (w *Runner) unchecked(u *unit, p *probe, c workload.HealthCheck) {
 	decides := p == &u.ready || u.instance().Spec.Ready == nil
 	p.skipped++
 	if decides && p.skipped >= max(c.Retries, checkRetries) && u.state == workload.StateHealthy {
-		w.signal(u, workload.LifeIll, workload.ReasonImpaired.Say("its health is unknown, because its check cannot run"))
+		why := workload.ReasonImpaired.Say("its health is unknown, because its check cannot run")
+		w.signal(u, workload.LifeIll, why)
 	}
 }

@@ -54,7 +54,8 @@ func (w *Runner) startRouted(ctx context.Context, id string, i workload.Instance
 // route sets a container's routes. It only logs a failure, because the container still works on the node-local network.
 func (w *Runner) route(ctx context.Context, instance, id string, r podman.Routes) {
 	if err := w.opts.Podman.Route(ctx, id, r); err != nil && ctx.Err() == nil {
-		w.opts.Logger.Warn("cannot set routes, so services on other nodes may be unreachable; check that iproute2 and util-linux are installed", "instance", instance, "error", err)
+		w.opts.Logger.Warn("cannot set routes, so services on other nodes may be unreachable; "+
+			"check that iproute2 and util-linux are installed", "instance", instance, "error", err)
 	}
 }
 

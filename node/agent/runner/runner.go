@@ -47,11 +47,15 @@ type Podman interface {
 	RemoveVolume(ctx context.Context, name string) error
 	Displaced(ctx context.Context, ports []podman.Port, refused bool) (bool, error)
 
-	Healthcheck(ctx context.Context, c podman.Container, test []string, timeout time.Duration) (podman.HealthResult, error)
+	Healthcheck(
+		ctx context.Context, c podman.Container, test []string, timeout time.Duration,
+	) (podman.HealthResult, error)
 	// WasHealthy reports whether the container's current run has passed a check.
 	WasHealthy(c podman.Container) bool
 	// CheckReady is like Healthcheck for a ready probe. WasReady reports whether the current run passed its last one.
-	CheckReady(ctx context.Context, c podman.Container, test []string, timeout time.Duration) (podman.HealthResult, error)
+	CheckReady(
+		ctx context.Context, c podman.Container, test []string, timeout time.Duration,
+	) (podman.HealthResult, error)
 	WasReady(c podman.Container) bool
 	Logs(ctx context.Context, id string, o podman.LogOptions, deliver func(podman.LogLine) error) error
 }
@@ -88,7 +92,8 @@ type Options struct {
 	Exited func(pid int) bool
 	// Drain blocks until traffic is no longer routed to an instance that is being removed.
 	Drain func(ctx context.Context, i workload.Instance)
-	// MetElsewhere reports whether an instance on another node satisfies a dependency of app. It must not block. Optional.
+	// MetElsewhere reports whether an instance on another node satisfies a dependency of app. It must not
+	// block. Optional.
 	MetElsewhere func(app string, d workload.Dependency) bool
 	// Starting is called before each start of a container. Optional.
 	Starting func(podman.Container)
@@ -367,7 +372,7 @@ func (w *Runner) step() {
 	w.read()
 	w.updateFencer()
 	for _, u := range w.order {
-		w.noteAnonymous(u)
+		w.recordAnonymousOf(u)
 	}
 	for before := -1; w.planned && before != w.turns; {
 		before = w.turns
@@ -447,7 +452,8 @@ func (w *Runner) plan(instances []workload.Instance) {
 			u.missingAt = -1 // force a new path check
 		}
 		w.endBackOff(u, i)
-		u.want, u.was = &i, &i
+		u.want = &i
+		u.was = &i
 	}
 	w.markCompleted()
 	for id, u := range w.units {
@@ -493,8 +499,8 @@ func (w *Runner) publish() (changed bool) {
 	return changed
 }
 
-// Suspend keeps the given instances stopped at the local user's request, regardless of the plan. It replaces the set from
-// the previous call.
+// Suspend keeps the given instances stopped at the local user's request, regardless of the plan. It replaces the set
+// from the previous call.
 func (w *Runner) Suspend(ids []string) { w.changed(func(in *inbox) { in.suspended = &ids }) }
 
 // Restart restarts the given instances at the local user's request. Failed instances are retried immediately. Instances

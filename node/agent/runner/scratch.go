@@ -21,7 +21,8 @@ func hasScratch(s workload.ContainerSpec) bool {
 }
 
 // withShared returns i without what only its steps mount, and with the names of the volumes that it shares with other
-// containers. Scratch volumes belong to the instance that owns the network. A step also gets its service's anonymous ones.
+// containers. Scratch volumes belong to the instance that owns the network. A step also gets its service's
+// anonymous ones.
 func (w *Runner) withShared(ctx context.Context, i workload.Instance, network string) (_ workload.Instance, err error) {
 	i.Spec = i.Spec.Only(0)
 	var service, lender podman.Container
@@ -79,7 +80,12 @@ func (w *Runner) initVolumes(ctx context.Context, id string, i workload.Instance
 	for _, m := range i.Spec.Only(0).Mounts {
 		if m.Type == workload.MountVolume {
 			all = append(all, podman.Mount{
-				Source: i.Homes[m.Source].Dir, Target: m.Target, ReadOnly: m.ReadOnly, Subpath: m.Subpath, Mode: m.Mode, Group: m.Group,
+				Source:   i.Homes[m.Source].Dir,
+				Target:   m.Target,
+				ReadOnly: m.ReadOnly,
+				Subpath:  m.Subpath,
+				Mode:     m.Mode,
+				Group:    m.Group,
 			})
 		}
 	}

@@ -12,8 +12,8 @@ import (
 // longer is most likely waiting, for example for a hung share, and must not hold up those of other instances.
 const slotTime = 10 * time.Second
 
-// takeSlot waits for one of slots, which may be nil. The slot is free again after release is called, or after slotTime.
-func takeSlot(ctx context.Context, slots *semaphore.Weighted) (release func(), err error) {
+// acquireSlot waits for one of slots, which may be nil. The slot is free again after release is called, or after slotTime.
+func acquireSlot(ctx context.Context, slots *semaphore.Weighted) (release func(), err error) {
 	if slots == nil {
 		return func() {}, nil
 	}

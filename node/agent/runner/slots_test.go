@@ -12,9 +12,9 @@ import (
 func TestHungOperationGivesUpItsSlotOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slots := semaphore.NewWeighted(1)
-		releaseHung, err := takeSlot(t.Context(), slots)
+		releaseHung, err := acquireSlot(t.Context(), slots)
 		runtest.OK(t, err)
-		release, err := takeSlot(t.Context(), slots)
+		release, err := acquireSlot(t.Context(), slots)
 		runtest.OK(t, err)
 		defer release()
 

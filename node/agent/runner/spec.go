@@ -44,8 +44,13 @@ func volumeOf(cluster, app, name string, v workload.Volume) podman.Volume {
 
 func networkOf(cluster, app, name string, n workload.Network) podman.Network {
 	out := podman.Network{
-		Name: workload.NetworkName(app, name, n), Driver: n.Driver, Internal: n.Internal, IPv6: n.IPv6, DNS: true, Options: n.DriverOpts,
-		Labels: labelled(n.Labels, map[string]string{workload.LabelCluster: cluster, workload.LabelApp: app, workload.LabelDefinition: definition(n)}),
+		Name:     workload.NetworkName(app, name, n),
+		Driver:   n.Driver,
+		Internal: n.Internal,
+		IPv6:     n.IPv6,
+		DNS:      true,
+		Options:  n.DriverOpts,
+		Labels:   labelled(n.Labels, map[string]string{workload.LabelCluster: cluster, workload.LabelApp: app, workload.LabelDefinition: definition(n)}),
 	}
 	for _, s := range n.Subnets {
 		subnet := podman.Subnet{Subnet: s}
@@ -131,12 +136,17 @@ func specOf(cluster string, i workload.Instance, files Files) (podman.Spec, erro
 	}
 	if h := s.Health; h != nil {
 		out.Health = &podman.HealthCheck{
-			Test: h.Test, Interval: time.Duration(h.Interval), StartInterval: time.Duration(h.StartInterval), Timeout: time.Duration(h.Timeout),
-			Retries: h.Retries, StartPeriod: time.Duration(h.StartPeriod),
+			Test:          h.Test,
+			Interval:      time.Duration(h.Interval),
+			StartInterval: time.Duration(h.StartInterval),
+			Timeout:       time.Duration(h.Timeout),
+			Retries:       h.Retries,
+			StartPeriod:   time.Duration(h.StartPeriod),
 		}
 	}
 	if l := s.Logging; l != nil {
-		out.LogDriver, out.LogOptions = l.Driver, l.Options
+		out.LogDriver = l.Driver
+		out.LogOptions = l.Options
 	}
 	var err error
 	if out.Env, err = environment(s, files); err != nil {
@@ -187,8 +197,13 @@ func portsOf(s workload.ContainerSpec) (out []podman.Port) {
 
 func labels(cluster string, i workload.Instance) map[string]string {
 	own := map[string]string{
-		workload.LabelCluster: cluster, workload.LabelApp: i.App, workload.LabelService: i.Service, workload.LabelSlot: i.Slot,
-		workload.LabelInstance: i.ID, workload.LabelHash: i.Spec.Hash(), workload.LabelRevision: fmt.Sprint(i.Revision),
+		workload.LabelCluster:  cluster,
+		workload.LabelApp:      i.App,
+		workload.LabelService:  i.Service,
+		workload.LabelSlot:     i.Slot,
+		workload.LabelInstance: i.ID,
+		workload.LabelHash:     i.Spec.Hash(),
+		workload.LabelRevision: fmt.Sprint(i.Revision),
 	}
 	if mark := i.HomesMark(); mark != "" {
 		own[workload.LabelHomes] = mark
@@ -244,7 +259,11 @@ func mounts(i workload.Instance, files Files) ([]podman.Mount, error) {
 			Options:     m.Options,
 		})
 	}
-	for kind, uses := range map[workload.FileKind][]workload.SecretUse{workload.KindSecret: i.Spec.Secrets, workload.KindConfig: i.Spec.Configs} {
+	usesByKind := map[workload.FileKind][]workload.SecretUse{
+		workload.KindSecret: i.Spec.Secrets,
+		workload.KindConfig: i.Spec.Configs,
+	}
+	for kind, uses := range usesByKind {
 		for _, use := range uses {
 			if !use.Mounted() {
 				continue
@@ -253,7 +272,14 @@ func mounts(i workload.Instance, files Files) ([]podman.Mount, error) {
 			if err != nil {
 				return nil, fmt.Errorf("mount %s %s: %w", kind, use.Name, err)
 			}
-			out = append(out, podman.Mount{Type: podman.MountBind, Source: path, Target: use.Target, ReadOnly: true, SELinux: "z"}) // several containers may share it
+			// Several containers may share the file.
+			out = append(out, podman.Mount{
+				Type:     podman.MountBind,
+				Source:   path,
+				Target:   use.Target,
+				ReadOnly: true,
+				SELinux:  "z",
+			})
 		}
 	}
 	lean.SortStableFunc(out, func(a, b podman.Mount) int { return strings.Compare(a.Target, b.Target) })

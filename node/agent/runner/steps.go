@@ -29,7 +29,9 @@ func (w *Runner) stepOf(u *unit) string {
 }
 
 // fetchAll is like fetch, and also gets the images of the instance's steps.
-func (w *Runner) fetchAll(ctx context.Context, u *unit, i workload.Instance, suspect bool) (image podman.Image, pulled bool, err error) {
+func (w *Runner) fetchAll(
+	ctx context.Context, u *unit, i workload.Instance, suspect bool,
+) (image podman.Image, pulled bool, err error) {
 	image, pulled, err = w.fetch(ctx, u, i, suspect)
 	for _, i.Spec.Image = range i.Spec.Images()[1:] {
 		if err == nil {
@@ -56,8 +58,8 @@ func (w *Runner) observeSteps() {
 	w.picture = slices.DeleteFunc(w.picture, func(c podman.Container) bool { return slices.Contains(owned, c.ID) })
 }
 
-// preStart takes the next action for the pre_start hooks of a container that is due to start, and reports whether the start
-// must wait. They run before every start, except when the restart policy restarts a service.
+// preStart takes the next action for the pre_start hooks of a container that is due to start, and reports whether the
+// start must wait. They run before every start, except when the restart policy restarts a service.
 func (w *Runner) preStart(u *unit) bool {
 	if len(u.want.Spec.PreStart) == 0 {
 		return false
@@ -108,15 +110,20 @@ func (u *unit) step(r hookRecord) workload.Instance {
 	return u.stepInstance(u.want.Spec.Step(r.Steps+1), !u.want.Spec.PreStart[r.Steps].Isolated)
 }
 
-// createStep creates the container of the next step. It is started only once the fencer knows its ID. The operation is not
-// interrupted, because the container could then appear after its removal.
+// createStep creates the container of the next step. It is started only once the fencer knows its ID. The operation is
+// not interrupted, because the container could then appear after its removal.
 func (w *Runner) createStep(u *unit, r hookRecord) {
 	i := u.step(r)
 	network := u.ctr.Labels[workload.LabelNetwork]
 	asOf := w.pathChanges
 	s := u.want.Spec.Only(0)
 	seed := u.stepInstance(workload.ContainerSpec{
-		Image: s.Image, Command: s.Command, Entrypoint: s.Entrypoint, User: s.User, Mounts: s.Mounts, NetworkMode: "none",
+		Image:       s.Image,
+		Command:     s.Command,
+		Entrypoint:  s.Entrypoint,
+		User:        s.User,
+		Mounts:      s.Mounts,
+		NetworkMode: "none",
 	}, true)
 	r.StepUntil = 0
 	persistent := func(name string) bool { return !isScratch(name) }
@@ -257,8 +264,8 @@ func (w *Runner) stepFailed(u *unit, why workload.Text, log []string) {
 	}
 }
 
-// stopUnwantedStep stops a step whose start is no longer wanted, and keeps a unit Failed after its step has failed for good. It
-// reports whether it has handled the unit.
+// stopUnwantedStep stops a step whose start is no longer wanted, and keeps a unit Failed after its step has failed for
+// good. It reports whether it has handled the unit.
 func (w *Runner) stopUnwantedStep(u *unit) bool {
 	if u.stepGivenUp {
 		awaitsStart := u.ctr != nil && !u.runs() && !u.leaving()
@@ -276,7 +283,8 @@ func (w *Runner) stopUnwantedStep(u *unit) bool {
 		if err := w.opts.Podman.Remove(ctx, r.Step, true, true); err != nil {
 			return func() { w.postpone(u, err) }
 		}
-		r.Step, r.Steps = "", 0
+		r.Step = ""
+		r.Steps = 0
 		w.saveHooks(r)
 		return func() { w.hooks[r.Container] = r }
 	})

@@ -24,11 +24,11 @@ type unit struct {
 	// ctr is the last known state of the container, and hint its state in the latest snapshot. Each is nil if there is
 	// no container.
 	ctr, hint *podman.Container
-	// uncertain means that ctr may be stale. touched means that an operation has changed the container, and asked that it
-	// was inspected. After either, snapshots may be older than ctr and are only hints.
+	// uncertain means that ctr may be stale. touched means that an operation has changed the container, and asked that
+	// it was inspected. After either, snapshots may be older than ctr and are only hints.
 	uncertain, touched, asked bool
-	// failedStarts counts consecutive starts that Podman rejected. A container left half written by a power cut can never
-	// start.
+	// failedStarts counts consecutive starts that Podman rejected. A container left half written by a power
+	// cut can never start.
 	failedStarts int
 	// refusal is the reason for the last rejected start. It outlives the container and is cleared by a successful
 	// start.
@@ -57,8 +57,8 @@ type unit struct {
 	// Runner.pathChanges at the last check.
 	missing   string
 	missingAt int
-	// cold means that the container has not run since the daemon found it, or since it was stopped on request. coldUntil
-	// is when its wait for other nodes ends, or 0 if that has not begun.
+	// cold means that the container has not run since the daemon found it, or since it was stopped on request.
+	// coldUntil is when its wait for other nodes ends, or 0 if that has not begun.
 	cold      bool
 	coldUntil time.Duration
 	// restart means that the user has requested a restart.
@@ -153,8 +153,8 @@ func (u *unit) instance() workload.Instance {
 	return i
 }
 
-// predates reports whether the unit's container belongs to a removed app, and next is planned in its slot by a new app of
-// the same name.
+// predates reports whether the unit's container belongs to a removed app, and next is planned in its slot by a new app
+// of the same name.
 func (u *unit) predates(next *unit) bool {
 	if u.want != nil || u.ctr == nil || next.want == nil || next.want.FirstRevision == 0 {
 		return false

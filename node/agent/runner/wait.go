@@ -54,7 +54,8 @@ func (u *unit) prerequisites() []workload.Dependency {
 // endBackOff lets a failing unit retry immediately if the updated instance, next, shows that a missing dependency
 // is back. The failures still count toward max_attempts.
 func (w *Runner) endBackOff(u *unit, next workload.Instance) {
-	if u.want != nil && slices.ContainsFunc(u.want.Missing, func(name string) bool { return !slices.Contains(next.Missing, name) }) {
+	noLongerMissing := func(name string) bool { return !slices.Contains(next.Missing, name) }
+	if u.want != nil && slices.ContainsFunc(u.want.Missing, noLongerMissing) {
 		u.retryAt = min(u.retryAt, w.now)
 		u.delays = nil
 	}
@@ -126,7 +127,11 @@ func samePort(ports []workload.PublishedPort, o *unit) (workload.PublishedPort, 
 	}
 	if o.ctr != nil {
 		for _, p := range o.ctr.Ports {
-			held = append(held, workload.PublishedPort{HostIP: p.HostIP, HostPort: int(p.HostPort), Protocol: p.Protocol})
+			held = append(held, workload.PublishedPort{
+				HostIP:   p.HostIP,
+				HostPort: int(p.HostPort),
+				Protocol: p.Protocol,
+			})
 		}
 	}
 	for _, p := range ports {
@@ -147,7 +152,8 @@ func anyAddress(ip string) bool { return ip == "" || ip == "0.0.0.0" || ip == ":
 // unmet returns why dependency d is not satisfied on this node, or "" if it is. The scheduler handles dependencies on
 // other nodes.
 func (w *Runner) unmet(app string, d workload.Dependency) string {
-	found, failed := false, true
+	found := false
+	failed := true
 	for _, o := range w.order {
 		if o.want == nil || o.want.App != app || o.want.Service != d.Service {
 			continue
@@ -195,7 +201,8 @@ func fulfils(o *unit, c workload.Condition) bool {
 	case workload.ConditionCompleted:
 		return o.verdict == verdictDone && o.state == workload.StateStopped && !o.runs()
 	}
-	return o.state != workload.StateStopping && o.state.Runs() || o.verdict == verdictDone && o.state == workload.StateStopped
+	return o.state != workload.StateStopping && o.state.Runs() ||
+		o.verdict == verdictDone && o.state == workload.StateStopped
 }
 
 // failedToFulfil reports whether o has failed to fulfil c. Like Compose, a dependent then skips an optional dependency.
@@ -236,8 +243,8 @@ func (w *Runner) before(u *unit, seen map[*unit]bool) *unit {
 	return nil
 }
 
-// dueToStop reports whether the unit is due to be removed or stopped on request, and has not been yet. A paused unit that
-// stays in the plan counts as stopped.
+// dueToStop reports whether the unit is due to be removed or stopped on request, and has not been yet. A paused unit
+// that stays in the plan counts as stopped.
 func (w *Runner) dueToStop(u *unit) bool {
 	if u.want == nil {
 		return u.ctr != nil && !w.outlasts(u) && !w.mayFinishRun(u)
@@ -281,8 +288,8 @@ func (w *Runner) successor(u *unit) (next, lacks *unit) {
 	return nil, nil
 }
 
-// startBlocker returns the unit that keeps u from starting because it is waiting for its image or for a service on another
-// node. The result is u itself, one of its dependencies, or nil.
+// startBlocker returns the unit that keeps u from starting because it is waiting for its image or for a service on
+// another node. The result is u itself, one of its dependencies, or nil.
 func (w *Runner) startBlocker(u *unit, seen map[*unit]bool) *unit {
 	if seen[u] || u.want == nil || u.ctr != nil || w.mayNotRun(u) != noReason {
 		return nil
@@ -332,13 +339,15 @@ func (w *Runner) keepForHandover(u, next, lacks *unit) {
 	switch {
 	case lacks.want.Hold != "":
 		why = workload.Say("kept until its replacement can start: ", lacks.want.Hold)
-	case lacks.state == workload.StatePending && lacks.reason != noReason: // such as a missing disk, which is checked before the pull
+	case lacks.state == workload.StatePending && lacks.reason != noReason:
+		// For example, a disk is missing, which is checked before the pull.
 		why = workload.Say("kept until its replacement can start: ", lacks.reason)
 	}
 	switch {
 	case !u.runs():
 		w.pause(u, next.want.Spec.Restart)
-		if lacks.want.Hold != "" || lacks.state == workload.StatePulling || lacks.state == workload.StateBackOff { // otherwise the image may already be present
+		// In other states, the image may already be present.
+		if lacks.want.Hold != "" || lacks.state == workload.StatePulling || lacks.state == workload.StateBackOff {
 			w.resume(u, *next.want)
 		}
 	case !u.state.Runs():
@@ -360,7 +369,10 @@ func (u *unit) interrupted(next, lacks *unit) bool {
 	if !u.ctr.CutOff && u.ctr.State != podman.StateExited {
 		return false
 	}
-	return u.excused(r) || lacks.want.Hold != "" && u.ending == endingNone && judgement(r, u.ctr.ExitCode != 0, 0) == verdictRetry
+	if u.excused(r) {
+		return true
+	}
+	return lacks.want.Hold != "" && u.ending == endingNone && judgement(r, u.ctr.ExitCode != 0, 0) == verdictRetry
 }
 
 // pause applies the restart backoff to a leaving container that keeps exiting.
@@ -394,7 +406,8 @@ func (w *Runner) resume(u *unit, next workload.Instance) {
 		return
 	}
 	if own := u.instance().Spec; len(own.Secrets)+len(own.Configs) > 0 {
-		next.Spec.Secrets, next.Spec.Configs = own.Secrets, own.Configs
+		next.Spec.Secrets = own.Secrets
+		next.Spec.Configs = own.Configs
 	}
 	w.containerGone(u, workload.Say(ended(u.ctr)))
 	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, noReason)
