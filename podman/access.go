@@ -36,9 +36,9 @@ func (a access) with(m Mount) access {
 	return access{uid: a.uid, gid: cmp.Or(m.Group, a.gid), mode: a.mode | int64(m.Mode)}
 }
 
-// InitVolumes is like Init, and then applies the Mode and Group of the given mounts to the roots of their volumes. A mount's
-// Source, if set, is the directory that the container has at its Target. Read-only mounts, subpaths and volumes on file
-// servers are skipped.
+// InitVolumes is like Init, and then applies the Mode and Group of the given mounts to the roots of their volumes. A
+// mount's Source, if set, is the directory that the container has at its Target. Read-only mounts, subpaths and volumes
+// on file servers are skipped.
 //
 // Podman resets the owner and mode of an empty volume when it initializes a container. With keep, they are restored.
 func (e *Engine) InitVolumes(ctx context.Context, id string, mounts []Mount, keep bool) error {
@@ -89,7 +89,8 @@ func (e *Engine) InitVolumes(ctx context.Context, id string, mounts []Mount, kee
 	return err
 }
 
-// setAccess changes a directory in a container by copying an archive over it. This process may lack the rights to do so itself.
+// setAccess changes a directory in a container by copying an archive over it. This process may lack the
+// rights to do so itself.
 func (e *Engine) setAccess(ctx context.Context, id, dir string, a access) error {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
@@ -98,13 +99,17 @@ func (e *Engine) setAccess(ctx context.Context, id, dir string, a access) error 
 		return fmt.Errorf("set the owner and mode of %s: %w", dir, err)
 	}
 	return e.ask(ctx, request{
-		op: "set the owner and mode of " + dir, method: http.MethodPut, path: "/containers/%s/archive", values: []string{id},
-		query: url.Values{"path": {dir}, "copyUIDGID": {"false"}}, archive: archive.Bytes(),
+		op:      "set the owner and mode of " + dir,
+		method:  http.MethodPut,
+		path:    "/containers/%s/archive",
+		values:  []string{id},
+		query:   url.Values{"path": {dir}, "copyUIDGID": {"false"}},
+		archive: archive.Bytes(),
 	})
 }
 
-// localDir returns the directory with the volume's files, or "" if it is on another device. A dead file server would block
-// the caller.
+// localDir returns the directory with the volume's files, or "" if it is on another device. A dead file server would
+// block the caller.
 func (v Volume) localDir() string {
 	switch {
 	case v.Options["o"] == "bind":

@@ -12,7 +12,8 @@ import (
 )
 
 // Address returns the address at which the host reaches a running container. It comes from Podman's records, because a
-// process can give itself a network namespace with any addresses. The error matches ErrNotRunning if the process has exited.
+// process can give itself a network namespace with any addresses. The error matches ErrNotRunning if the
+// process has exited.
 func (c Container) Address() (netip.Addr, error) {
 	if _, err := os.Stat(fmt.Sprintf("/proc/%d", c.PID)); err != nil { // another container may have the address by now
 		return netip.Addr{}, ErrNotRunning
@@ -51,13 +52,14 @@ func (in inspected) addresses() (out []netip.Addr) {
 	return out
 }
 
-// preferBridged returns an address that is on one of the host's bridges according to the contents of /proc/net/route, or
-// else the first. The host cannot reach a container's macvlan or VPN address.
+// preferBridged returns an address that is on one of the host's bridges according to the contents of /proc/net/route,
+// or else the first. The host cannot reach a container's macvlan or VPN address.
 func preferBridged(addresses []netip.Addr, routes string, isBridge func(link string) bool) netip.Addr {
 	for line := range strings.Lines(routes) {
 		var link, skip string
 		var to, gateway, mask uint32
-		if _, err := fmt.Sscanf(line, "%s %x %x %s %s %s %s %x", &link, &to, &gateway, &skip, &skip, &skip, &skip, &mask); err != nil || gateway != 0 {
+		_, err := fmt.Sscanf(line, "%s %x %x %s %s %s %s %x", &link, &to, &gateway, &skip, &skip, &skip, &skip, &mask)
+		if err != nil || gateway != 0 {
 			continue
 		}
 		for _, a := range addresses {

@@ -13,8 +13,8 @@ import (
 )
 
 // Attach connects to the streams of a new container, calls start to start it, and returns its exit code. It uses only
-// the streams and terminal settings of o, which must match the container's. If ctx is done or a writer fails, the container
-// keeps running.
+// the streams and terminal settings of o, which must match the container's. If ctx is done or a writer fails, the
+// container keeps running.
 func (e *Engine) Attach(ctx context.Context, id string, o ExecOptions, start func() error) (int, error) {
 	op := "attach to container " + id
 	if err := e.Init(ctx, id); err != nil {

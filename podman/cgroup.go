@@ -54,7 +54,8 @@ func CgroupStats(ctx context.Context, root string, containers []Container) ([]Us
 	return all, true
 }
 
-// CgroupCounters returns the CPU time and the memory that a running container has used, from its cgroup files under root.
+// CgroupCounters returns the CPU time and the memory that a running container has used, from its cgroup
+// files under root.
 func CgroupCounters(root string, c Container) (cpu time.Duration, memory uint64, ok bool) {
 	g := cgroupOf(root, c)
 	cpu, ok = g.cpu()
@@ -101,9 +102,15 @@ func (g cgroup) cpu() (time.Duration, bool) {
 
 // memory returns the usage without the inactive file cache, and the limit, which is 0 if there is none.
 func (g cgroup) memory() (used, limit uint64, ok bool) {
-	dir, current, most, inactive := g.unified, "/memory.current", "/memory.max", "inactive_file"
+	dir := g.unified
+	current := "/memory.current"
+	most := "/memory.max"
+	inactive := "inactive_file"
 	if g.memoryV1 != "" {
-		dir, current, most, inactive = g.memoryV1, "/memory.usage_in_bytes", "/memory.limit_in_bytes", "total_inactive_file"
+		dir = g.memoryV1
+		current = "/memory.usage_in_bytes"
+		most = "/memory.limit_in_bytes"
+		inactive = "total_inactive_file"
 	}
 	used, ok = number(dir+current, "")
 	cache, _ := number(dir+"/memory.stat", inactive)

@@ -336,12 +336,21 @@ func decodeInspect(body []byte) (Container, error) {
 		return Container{}, fmt.Errorf("%w: container has no ID", ErrBadAnswer)
 	}
 	c := Container{
-		ID: in.ID, Name: in.Name, Image: in.ImageName, ImageID: in.Image,
-		State: toState(in.State.Status), Health: toHealth(in.State.Health.Status),
-		OOMKilled: in.State.OOMKilled, Restarts: in.RestartCount,
-		CreatedAt: toTime(in.Created), StartedAt: toTime(in.State.StartedAt), FinishedAt: toTime(in.State.FinishedAt),
-		PID: in.State.PID, StopTimeout: time.Duration(in.Config.StopTimeout) * time.Second, LogFile: in.HostConfig.LogConfig.Path,
-		Addresses: in.addresses(),
+		ID:          in.ID,
+		Name:        in.Name,
+		Image:       in.ImageName,
+		ImageID:     in.Image,
+		State:       toState(in.State.Status),
+		Health:      toHealth(in.State.Health.Status),
+		OOMKilled:   in.State.OOMKilled,
+		Restarts:    in.RestartCount,
+		CreatedAt:   toTime(in.Created),
+		StartedAt:   toTime(in.State.StartedAt),
+		FinishedAt:  toTime(in.State.FinishedAt),
+		PID:         in.State.PID,
+		StopTimeout: time.Duration(in.Config.StopTimeout) * time.Second,
+		LogFile:     in.HostConfig.LogConfig.Path,
+		Addresses:   in.addresses(),
 	}
 	if len(in.Config.Labels) > 0 {
 		c.Labels = withoutForged(in.Config.Labels)
@@ -518,7 +527,12 @@ const (
 // sample requests the stats of all containers, because a request by ID fails entirely if one container is gone. The
 // request also fails if a container exits while Podman is reading it, so it is retried.
 func (e *Engine) sample(ctx context.Context) (rows map[string]usageRow, err error) {
-	r := request{op: "get container stats", path: "/containers/stats", query: url.Values{"stream": {"false"}}, limit: e.limits.Call}
+	r := request{
+		op:    "get container stats",
+		path:  "/containers/stats",
+		query: url.Values{"stream": {"false"}},
+		limit: e.limits.Call,
+	}
 	for range sampleTries {
 		if rows, err = fetch(ctx, e, r, decodeStats); !errors.Is(err, ErrRejected) {
 			break

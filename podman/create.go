@@ -54,7 +54,8 @@ func (e *Engine) Create(ctx context.Context, s Spec) (string, error) {
 		}
 		if m.Type == MountBind && m.CreatePath {
 			if err := provideDir(m.Source); err != nil {
-				return "", fmt.Errorf("%s: cannot create bind mount source: %w; run on the node: mkdir -p %s", op, err, m.Source)
+				return "", fmt.Errorf("%s: cannot create bind mount source: %w; run on the node: mkdir -p %s",
+					op, err, m.Source)
 			}
 		}
 	}
@@ -182,7 +183,8 @@ func (s Spec) healthConfig(image *HealthCheck) (*manifest.Schema2HealthConfig, e
 		return &manifest.Schema2HealthConfig{Test: []string{"NONE"}}, nil
 	}
 	if kind := h.Test[0]; len(h.Test) < 2 || kind != "CMD" && kind != "CMD-SHELL" {
-		return nil, bad("Health.Test", "invalid test %q: must be NONE, or CMD or CMD-SHELL followed by a command", h.Test)
+		return nil, bad("Health.Test", "invalid test %q: must be NONE, or CMD or CMD-SHELL followed by a command",
+			h.Test)
 	}
 	if h.Timeout <= 0 {
 		h.Timeout = checkTimeout
@@ -190,7 +192,12 @@ func (s Spec) healthConfig(image *HealthCheck) (*manifest.Schema2HealthConfig, e
 	if h.Retries <= 0 {
 		h.Retries = checkRetries
 	}
-	return &manifest.Schema2HealthConfig{Test: h.Test, Timeout: h.Timeout, Retries: h.Retries, StartPeriod: h.StartPeriod}, nil
+	return &manifest.Schema2HealthConfig{
+		Test:        h.Test,
+		Timeout:     h.Timeout,
+		Retries:     h.Retries,
+		StartPeriod: h.StartPeriod,
+	}, nil
 }
 
 // over returns the image's check, overridden by the timeout, start period and retries set in h. If image is nil, it
@@ -226,7 +233,8 @@ func (s Spec) generator() (*createRequest, error) {
 	g.RawImageName = s.Image
 	g.Name = s.Name
 	g.RestartPolicy = "no"
-	g.Command, g.Entrypoint = s.Command, s.Entrypoint
+	g.Command = s.Command
+	g.Entrypoint = s.Entrypoint
 	g.Env = s.Env
 	g.Labels = markOwn(s.Labels)
 	g.Annotations = s.Annotations
@@ -235,7 +243,8 @@ func (s Spec) generator() (*createRequest, error) {
 	g.Groups = s.Groups
 	g.WorkDir = s.WorkDir
 	g.CreateWorkingDir = yes(s.WorkDir != "") // as Docker does
-	g.Terminal, g.Stdin = yes(s.TTY), yes(s.Stdin)
+	g.Terminal = yes(s.TTY)
+	g.Stdin = yes(s.Stdin)
 	g.Init = yes(s.Init && !s.PIDHost) // Docker ignores it there, and Podman refuses it
 	for _, fill := range []func(*createRequest) error{
 		s.network, s.mounts, s.devices, s.security, s.resources, s.logging, s.stopping, s.likeDocker,

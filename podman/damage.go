@@ -18,7 +18,8 @@ func Suspicious(text string) bool {
 	text = strings.ToLower(text)
 	for _, symptom := range []string{
 		"exec format error", "file too short", "invalid elf header", // caused by empty files
-		ErrContainerDamaged.Error(), "creating container storage", "layer not known", "error locating item", "/overlay/", "/overlay:", "/vfs/dir/",
+		ErrContainerDamaged.Error(), "creating container storage", "layer not known", "error locating item",
+		"/overlay/", "/overlay:", "/vfs/dir/",
 		"integrity checksum", "unexpected eof", "input/output error", "bad message", "structure needs cleaning",
 		"nil pointer dereference", // Podman 4.3, if an image's layer is missing
 	} {
@@ -53,7 +54,11 @@ func (e *Engine) CheckImageWithProgress(ctx context.Context, ref string, progres
 		}
 	})
 	answer, err := e.streamWithin(bounded, request{
-		op: op, path: "/images/%s/get", values: []string{ref}, query: url.Values{"format": {"oci-archive"}}, missing: ErrImageNotFound,
+		op:      op,
+		path:    "/images/%s/get",
+		values:  []string{ref},
+		query:   url.Values{"format": {"oci-archive"}},
+		missing: ErrImageNotFound,
 	}, e.limits.Transfer)
 	if errors.Is(err, ErrRejected) && !errors.Is(err, ErrNoSpace) {
 		return fmt.Errorf("check image %s: %w: %w", ref, ErrImageDamaged, err)
@@ -73,7 +78,9 @@ func Unreadable(err error) bool { return errors.Is(err, ErrRejected) && Suspicio
 
 // pullIntact pulls an image, and does so again if the result is damaged. A power cut during a pull leaves empty layers
 // that Podman reuses in every later pull, and that can be removed only together with an image.
-func (e *Engine) pullIntact(ctx context.Context, ref string, o PullOptions, want Platform, progress func(string)) (Image, error) {
+func (e *Engine) pullIntact(
+	ctx context.Context, ref string, o PullOptions, want Platform, progress func(string),
+) (Image, error) {
 	id, err := e.pull(ctx, ref, o, want, progress)
 	if err != nil {
 		return Image{}, err
@@ -91,7 +98,12 @@ func (e *Engine) pullIntact(ctx context.Context, ref string, o PullOptions, want
 	defer e.restoreNames(ctx, image)
 	// Podman removes an image with several names only by force, which would also remove its containers.
 	if err = e.RemoveImage(ctx, id); err != nil && !errors.Is(err, ErrInUse) {
-		untag := request{op: "untag image " + id, method: http.MethodPost, path: "/images/%s/untag", values: []string{id}}
+		untag := request{
+			op:     "untag image " + id,
+			method: http.MethodPost,
+			path:   "/images/%s/untag",
+			values: []string{id},
+		}
 		err = errors.Join(e.ask(ctx, untag), e.RemoveImage(ctx, id))
 	}
 	if err != nil {

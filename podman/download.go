@@ -33,7 +33,8 @@ func (e *Engine) watchDownload(progress func(string)) (report func(string), stop
 				return
 			case <-tick:
 			}
-			n := sizeOfFiles(slices.DeleteFunc(e.downloadDirs(), func(dir string) bool { return slices.Contains(earlier, dir) }))
+			existedBefore := func(dir string) bool { return slices.Contains(earlier, dir) }
+			n := sizeOfFiles(slices.DeleteFunc(e.downloadDirs(), existedBefore))
 			e.downloaded.Store(n)
 			if n > last {
 				report(fmt.Sprintf("received %d bytes", n))

@@ -63,7 +63,14 @@ func New(o Options) (*Engine, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
 	}
-	e := &Engine{socket: o.Socket, root: o.Root, log: o.Logger, limits: o.Timeouts, usable: o.Usable, suspectDown: make(chan struct{}, 1)}
+	e := &Engine{
+		socket:      o.Socket,
+		root:        o.Root,
+		log:         o.Logger,
+		limits:      o.Timeouts,
+		usable:      o.Usable,
+		suspectDown: make(chan struct{}, 1),
+	}
 	e.unlocked = make(chan struct{}, 1)
 	e.conn, e.base = connect(o.Socket, &e.listener)
 	return e, nil
@@ -159,7 +166,12 @@ func fetch[T any](ctx context.Context, e *Engine, r request, decode func(body []
 
 // ensure looks up an object and sends create if it does not exist. It checks an existing object with differs.
 func ensure[T any](
-	ctx context.Context, e *Engine, lookup func() (T, error), create request, decode func([]byte) (T, error), differs func(T) error,
+	ctx context.Context,
+	e *Engine,
+	lookup func() (T, error),
+	create request,
+	decode func([]byte) (T, error),
+	differs func(T) error,
 ) (T, error) {
 	found, err := lookup()
 	if err == nil {
@@ -281,7 +293,8 @@ func identify(h http.Header) error {
 		return fmt.Errorf("%w: invalid version %.80q; try: %s", ErrNotPodman, found, Hint(ErrNotPodman))
 	}
 	if major < oldestMajor {
-		return fmt.Errorf("%w: found %.80s, need %d.0 or newer; try: %s", ErrTooOld, found, oldestMajor, Hint(ErrTooOld))
+		return fmt.Errorf("%w: found %.80s, need %d.0 or newer; try: %s",
+			ErrTooOld, found, oldestMajor, Hint(ErrTooOld))
 	}
 	return nil
 }
@@ -373,11 +386,13 @@ const maxSocketPath = 107
 func (o *Options) validate() error {
 	switch {
 	case o.Socket == "":
-		return fmt.Errorf("podman options: Socket is empty; set it to the path of Podman's API socket, such as /run/podman/podman.sock")
+		return fmt.Errorf("podman options: Socket is empty; set it to the path of Podman's API socket, " +
+			"such as /run/podman/podman.sock")
 	case !filepath.IsAbs(o.Socket):
 		return fmt.Errorf("podman options: Socket %q is not an absolute path", o.Socket)
 	case len(o.Socket) > maxSocketPath:
-		return fmt.Errorf("podman options: Socket %q is too long: %d bytes, the limit is %d", o.Socket, len(o.Socket), maxSocketPath)
+		return fmt.Errorf("podman options: Socket %q is too long: %d bytes, the limit is %d",
+			o.Socket, len(o.Socket), maxSocketPath)
 	}
 	o.Root = cmp.Or(o.Root, "/")
 	if o.Usable == nil {

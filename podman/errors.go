@@ -23,19 +23,43 @@ var ErrDown error = &refusal{text: "podman is unavailable", hint: "systemctl sta
 // Reasons why Podman is unusable. Each also matches ErrDown.
 var (
 	// ErrNoSocket means that the socket file does not exist.
-	ErrNoSocket error = &refusal{text: "podman socket not found", hint: "systemctl enable --now podman.socket", also: ErrDown}
+	ErrNoSocket error = &refusal{
+		text: "podman socket not found",
+		hint: "systemctl enable --now podman.socket",
+		also: ErrDown,
+	}
 	// ErrNoStorage means that Podman must not be used because its storage is not mounted.
-	ErrNoStorage error = &refusal{text: "podman storage is not available", hint: "mount the disk, or remove it from /etc/fstab", also: ErrDown}
+	ErrNoStorage error = &refusal{
+		text: "podman storage is not available",
+		hint: "mount the disk, or remove it from /etc/fstab",
+		also: ErrDown,
+	}
 	// ErrRefused means that the socket exists but has no listener, as after a crash.
-	ErrRefused error = &refusal{text: "podman is not listening on its socket", hint: "systemctl enable --now podman.socket", also: ErrDown}
+	ErrRefused error = &refusal{
+		text: "podman is not listening on its socket",
+		hint: "systemctl enable --now podman.socket",
+		also: ErrDown,
+	}
 	// ErrDenied means that this process lacks permission to open the socket.
-	ErrDenied error = &refusal{text: "no permission to open the Podman socket", hint: "run piccolo as root, or give its user access to the socket", also: ErrDown}
+	ErrDenied error = &refusal{
+		text: "no permission to open the Podman socket",
+		hint: "run piccolo as root, or give its user access to the socket",
+		also: ErrDown,
+	}
 	// ErrTimeout means that Podman did not respond in time. Timeout errors also match context.DeadlineExceeded.
-	ErrTimeout error = &refusal{text: "timed out waiting for Podman", hint: "systemctl restart podman.service (containers keep running)", also: ErrDown}
+	ErrTimeout error = &refusal{
+		text: "timed out waiting for Podman",
+		hint: "systemctl restart podman.service (containers keep running)",
+		also: ErrDown,
+	}
 	// ErrTooOld means that Podman is older than 4.0.
 	ErrTooOld error = &refusal{text: "podman is too old", hint: "install Podman 4.0 or newer", also: ErrDown}
 	// ErrNotPodman means that the server on the socket is not Podman.
-	ErrNotPodman error = &refusal{text: "not a Podman socket", hint: "set --podman-socket to the path of Podman's socket, usually /run/podman/podman.sock", also: ErrDown}
+	ErrNotPodman error = &refusal{
+		text: "not a Podman socket",
+		hint: "set --podman-socket to the path of Podman's socket, usually /run/podman/podman.sock",
+		also: ErrDown,
+	}
 )
 
 // Errors that affect a single request while Podman is up.
@@ -136,31 +160,59 @@ var (
 	// ErrNotRunning means that the container is not running. It also matches ErrConflict.
 	ErrNotRunning error = &refusal{text: "the container is not running", also: ErrConflict}
 	// ErrPortInUse means that a published port is already bound on this machine. It also matches ErrConflict.
-	ErrPortInUse error = &refusal{text: "a published port is already in use", hint: "stop the process that uses the port, or publish another port", also: ErrConflict}
+	ErrPortInUse error = &refusal{
+		text: "a published port is already in use",
+		hint: "stop the process that uses the port, or publish another port",
+		also: ErrConflict,
+	}
 	// ErrNoAddress means that this machine lacks the address on which a port is published, for example before the
 	// network has assigned it. It also matches ErrConflict.
-	ErrNoAddress error = &refusal{text: "this machine has no address for a published port", hint: "connect the machine to its network, or publish the port on another address", also: ErrConflict}
+	ErrNoAddress error = &refusal{
+		text: "this machine has no address for a published port",
+		hint: "connect the machine to its network, or publish the port on another address",
+		also: ErrConflict,
+	}
 	// ErrLeftovers means that state from an earlier failed start blocks the container. It also matches ErrRejected.
 	ErrLeftovers error = &refusal{text: "blocked by leftovers from a failed start", also: ErrRejected}
 	// ErrNoHealthCheck means that neither the container nor its image has a health check. It also matches ErrConflict.
 	ErrNoHealthCheck error = &refusal{text: "the container has no health check", also: ErrConflict}
 	// ErrNoLogs means that the container's log driver does not support reading. It also matches ErrRejected.
-	ErrNoLogs error = &refusal{text: "the log driver does not support reading", hint: "use the log driver journald or k8s-file", also: ErrRejected}
+	ErrNoLogs error = &refusal{
+		text: "the log driver does not support reading",
+		hint: "use the log driver journald or k8s-file",
+		also: ErrRejected,
+	}
 	// ErrNoCommand means that the executable does not exist in the container. It also matches ErrRejected.
 	ErrNoCommand error = &refusal{text: "the container has no such command", also: ErrRejected}
 	// ErrContainerDamaged means that the container's files are incomplete, as after a power cut soon after its
 	// creation. It cannot start again, but a replacement can if the image is intact. It also matches ErrRejected.
-	ErrContainerDamaged error = &refusal{text: "the container is damaged on this node's disk", hint: "remove it with `podman rm` and recreate it", also: ErrRejected}
+	ErrContainerDamaged error = &refusal{
+		text: "the container is damaged on this node's disk",
+		hint: "remove it with `podman rm` and recreate it",
+		also: ErrRejected,
+	}
 	// ErrImageDamaged means that the image on disk differs from what was pulled. It also matches ErrRejected.
-	ErrImageDamaged error = &refusal{text: "the image is damaged on this node's disk", hint: "remove it with `podman rmi`, and check `dmesg` for disk errors", also: ErrRejected}
+	ErrImageDamaged error = &refusal{
+		text: "the image is damaged on this node's disk",
+		hint: "remove it with `podman rmi`, and check `dmesg` for disk errors",
+		also: ErrRejected,
+	}
 	// ErrNoSpace means that the disk is full. It also matches ErrRejected.
-	ErrNoSpace error = &refusal{text: "the disk of this node is full", hint: "free up disk space; `podman system df` shows the usage", also: ErrRejected}
+	ErrNoSpace error = &refusal{
+		text: "the disk of this node is full",
+		hint: "free up disk space; `podman system df` shows the usage",
+		also: ErrRejected,
+	}
 
 	// ErrImageNotFound means that the image is not on this machine or, for Pull, in the registry. It also matches
 	// ErrNotFound.
 	ErrImageNotFound error = &refusal{text: "no such image", also: ErrNotFound}
 	// ErrNetworkNotFound means that the network does not exist. It also matches ErrNotFound.
-	ErrNetworkNotFound error = &refusal{text: "no such network", hint: "podman network create NAME on this node", also: ErrNotFound}
+	ErrNetworkNotFound error = &refusal{
+		text: "no such network",
+		hint: "podman network create NAME on this node",
+		also: ErrNotFound,
+	}
 	// ErrVolumeNotFound means that the volume does not exist. It also matches ErrNotFound.
 	ErrVolumeNotFound error = &refusal{text: "no such volume", also: ErrNotFound}
 
@@ -168,18 +220,42 @@ var (
 	//
 	// The CLI searches instance reasons, including those from older nodes, for the messages of this error, the next
 	// three, and ErrImageNotFound. Do not change them.
-	ErrUnauthorized error = &refusal{text: "the registry does not allow it", hint: "check the image's name, and the user name and password for its registry", also: ErrRejected}
+	ErrUnauthorized error = &refusal{
+		text: "the registry does not allow it",
+		hint: "check the image's name, and the user name and password for its registry",
+		also: ErrRejected,
+	}
 	// ErrPullLimit means that the registry is rate limiting this address. It also matches ErrRejected.
-	ErrPullLimit error = &refusal{text: "the registry allows no more pulls for now", hint: "wait an hour or more, or log in for a higher limit: set the secret registry-docker.io to USER:PASSWORD", also: ErrRejected}
+	ErrPullLimit error = &refusal{
+		text: "the registry allows no more pulls for now",
+		hint: "wait an hour or more, or log in for a higher limit: set the secret registry-docker.io to USER:PASSWORD",
+		also: ErrRejected,
+	}
 	// ErrNoRegistry means that the registry is unreachable. Retrying may help. It also matches ErrRejected.
-	ErrNoRegistry error = &refusal{text: "the registry cannot be reached", hint: "check this node's network, its DNS and the registry's name", also: ErrRejected}
+	ErrNoRegistry error = &refusal{
+		text: "the registry cannot be reached",
+		hint: "check this node's network, its DNS and the registry's name",
+		also: ErrRejected,
+	}
 	// ErrBadTLS means that the registry has an untrusted certificate or does not use TLS. It also matches ErrRejected.
-	ErrBadTLS error = &refusal{text: "the registry's certificate is not trusted", hint: "install the registry's CA certificate in /etc/containers/certs.d, or mark the registry as insecure", also: ErrRejected}
+	ErrBadTLS error = &refusal{
+		text: "the registry's certificate is not trusted",
+		hint: "install the registry's CA certificate in /etc/containers/certs.d, or mark the registry as insecure",
+		also: ErrRejected,
+	}
 	// ErrWrongPlatform means that the image was built for another platform. It also matches ErrRejected.
-	ErrWrongPlatform error = &refusal{text: "the image is for another platform", hint: "build or pull the image for this node's platform", also: ErrRejected}
+	ErrWrongPlatform error = &refusal{
+		text: "the image is for another platform",
+		hint: "build or pull the image for this node's platform",
+		also: ErrRejected,
+	}
 )
 
-var errNoBus error = &refusal{text: "the container runtime cannot reach D-Bus", hint: "piccolo check on this node", also: ErrRejected}
+var errNoBus error = &refusal{
+	text: "the container runtime cannot reach D-Bus",
+	hint: "piccolo check on this node",
+	also: ErrRejected,
+}
 
 // refusal is a sentinel error with a hint. It also matches the more general error in also.
 type refusal struct {
@@ -190,8 +266,8 @@ type refusal struct {
 func (r *refusal) Error() string        { return r.text }
 func (r *refusal) Is(target error) bool { return r.also != nil && errors.Is(r.also, target) }
 
-// errorPatterns maps fragments of Podman's error messages to sentinel errors; the first match wins. The HTTP status is of
-// little use: it is usually 500, and the exceptions vary between versions.
+// errorPatterns maps fragments of Podman's error messages to sentinel errors; the first match wins. The HTTP status is
+// of little use: it is usually 500, and the exceptions vary between versions.
 var errorPatterns = []struct {
 	words string
 	means error

@@ -58,14 +58,16 @@ func (e *Engine) Exec(ctx context.Context, id string, o ExecOptions) (int, error
 	if err != nil {
 		return 0, err
 	}
-	body, _ := json.Marshal(map[string]any{"Detach": false, "Tty": o.TTY, "h": o.Size.Rows, "w": o.Size.Columns}) // cannot fail
+	// Marshaling these values cannot fail.
+	body, _ := json.Marshal(map[string]any{"Detach": false, "Tty": o.TTY, "h": o.Size.Rows, "w": o.Size.Columns})
 	conn, output, err := e.hijack(ctx, op, "/exec/"+url.PathEscape(session)+"/start", body)
 	if err != nil {
 		return 0, err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	err = converse(ctx, conn, output, o, func(ctx context.Context, size Size) { e.resize(ctx, "/exec/%s/resize", session, size) })
+	onResize := func(ctx context.Context, size Size) { e.resize(ctx, "/exec/%s/resize", session, size) }
+	err = converse(ctx, conn, output, o, onResize)
 	if errors.Is(err, unix.ECONNRESET) && e.over(ctx, session) {
 		err = nil
 	}
@@ -87,8 +89,15 @@ func (e *Engine) execCreate(ctx context.Context, op, id string, o ExecOptions) (
 	return fetch(ctx, e, request{
 		op: op, method: http.MethodPost, path: "/containers/%s/exec", values: []string{id},
 		body: map[string]any{
-			"Cmd": o.Command, "Env": env, "User": o.User, "WorkingDir": o.WorkDir, "Tty": o.TTY, "Privileged": o.Privileged,
-			"AttachStdin": o.Stdin != nil, "AttachStdout": true, "AttachStderr": true,
+			"Cmd":          o.Command,
+			"Env":          env,
+			"User":         o.User,
+			"WorkingDir":   o.WorkDir,
+			"Tty":          o.TTY,
+			"Privileged":   o.Privileged,
+			"AttachStdin":  o.Stdin != nil,
+			"AttachStdout": true,
+			"AttachStderr": true,
 		},
 	}, decodeID)
 }
@@ -112,7 +121,8 @@ func (e *Engine) hijack(ctx context.Context, op, path string, body []byte) (*net
 		}
 		return nil, nil, classify(ctx, op, err)
 	}
-	req, err := http.NewRequestWithContext(bounded, http.MethodPost, "http://d/v4.0.0/libpod"+path, strings.NewReader(string(body)))
+	endpoint := "http://d/v4.0.0/libpod" + path
+	req, err := http.NewRequestWithContext(bounded, http.MethodPost, endpoint, strings.NewReader(string(body)))
 	if err != nil {
 		return fail(err)
 	}
@@ -134,7 +144,9 @@ func (e *Engine) hijack(ctx context.Context, op, path string, body []byte) (*net
 }
 
 // converse copies the command's streams until its output ends.
-func converse(ctx context.Context, conn *net.UnixConn, output *bufio.Reader, o ExecOptions, resize func(context.Context, Size)) error {
+func converse(
+	ctx context.Context, conn *net.UnixConn, output *bufio.Reader, o ExecOptions, resize func(context.Context, Size),
+) error {
 	if o.Stdin != nil {
 		go func() {
 			// A broken connection also fails the output reader, which reports the error.
@@ -177,7 +189,11 @@ func converse(ctx context.Context, conn *net.UnixConn, output *bufio.Reader, o E
 func (e *Engine) resize(ctx context.Context, path, id string, size Size) {
 	_ = e.ask(ctx, request{
 		op: "resize a terminal", method: http.MethodPost, path: path, values: []string{id},
-		query: url.Values{"w": {strconv.Itoa(int(size.Columns))}, "h": {strconv.Itoa(int(size.Rows))}, "running": {"true"}},
+		query: url.Values{
+			"w":       {strconv.Itoa(int(size.Columns))},
+			"h":       {strconv.Itoa(int(size.Rows))},
+			"running": {"true"},
+		},
 	})
 }
 

@@ -27,7 +27,11 @@ func (e *Engine) SaveImage(ctx context.Context, ref string, format ArchiveFormat
 	ctx, cancel := context.WithTimeout(ctx, e.limits.Transfer)
 	defer cancel()
 	archive, err := e.streamWithin(ctx, request{
-		op: op, path: "/images/%s/get", values: []string{ref}, query: url.Values{"format": {string(format)}}, missing: ErrImageNotFound,
+		op:      op,
+		path:    "/images/%s/get",
+		values:  []string{ref},
+		query:   url.Values{"format": {string(format)}},
+		missing: ErrImageNotFound,
 	}, e.limits.Transfer)
 	if err != nil {
 		return err

@@ -77,7 +77,8 @@ func NewHealthChecker(opts HealthOptions) *HealthChecker {
 	}
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	h := &HealthChecker{opts: opts, passed: map[string]int{}}
-	if text, err := os.ReadFile(filepath.Join(opts.Dir, passedFile)); err == nil && json.Unmarshal(text, &h.passed) != nil {
+	text, err := os.ReadFile(filepath.Join(opts.Dir, passedFile))
+	if err == nil && json.Unmarshal(text, &h.passed) != nil {
 		h.passed = map[string]int{}
 	}
 	return h
@@ -103,12 +104,14 @@ func (h *HealthChecker) WasHealthy(c Container) bool {
 // Healthcheck runs a check, such as {"CMD", "/app", "health"}, once in a running container, with the container's user,
 // environment, working directory, privileges and limits. The timeout starts when the check is ready to run. If it
 // expires or ctx is done, the check and its descendants are killed. The checks {"HTTP", "PORT/PATH"},
-// {"HTTPS", "PORT/PATH"} and {"TCP", "PORT"} connect to c.Address instead. A third element replaces localhost as the Host
-// header.
+// {"HTTPS", "PORT/PATH"} and {"TCP", "PORT"} connect to c.Address instead. A third element replaces
+// localhost as the Host header.
 //
 // An error means that the container's health is unknown. Errors match ErrNotFound, ErrNotRunning, ErrNoHealthCheck,
 // ErrRejected, ErrDown or context.Canceled.
-func (h *HealthChecker) Healthcheck(ctx context.Context, c Container, test []string, timeout time.Duration) (HealthResult, error) {
+func (h *HealthChecker) Healthcheck(
+	ctx context.Context, c Container, test []string, timeout time.Duration,
+) (HealthResult, error) {
 	result, err := h.check(ctx, c, test, timeout)
 	if result.Passed {
 		h.recordPassed(c.ID, c.PID)
@@ -117,7 +120,9 @@ func (h *HealthChecker) Healthcheck(ctx context.Context, c Container, test []str
 }
 
 // CheckReady is like Healthcheck, but records the result for WasReady.
-func (h *HealthChecker) CheckReady(ctx context.Context, c Container, test []string, timeout time.Duration) (HealthResult, error) {
+func (h *HealthChecker) CheckReady(
+	ctx context.Context, c Container, test []string, timeout time.Duration,
+) (HealthResult, error) {
 	result, err := h.check(ctx, c, test, timeout)
 	if result.Passed {
 		h.recordPassed(c.ID+readySuffix, c.PID)
@@ -132,7 +137,9 @@ func (h *HealthChecker) WasReady(c Container) bool {
 	return h.WasHealthy(Container{ID: c.ID + readySuffix, PID: c.PID})
 }
 
-func (h *HealthChecker) check(ctx context.Context, c Container, test []string, timeout time.Duration) (result HealthResult, err error) {
+func (h *HealthChecker) check(
+	ctx context.Context, c Container, test []string, timeout time.Duration,
+) (result HealthResult, err error) {
 	switch command := healthCommand(test); {
 	case len(command) > 0:
 		result, err = h.Run(ctx, c, command, timeout)
@@ -148,7 +155,9 @@ func (h *HealthChecker) check(ctx context.Context, c Container, test []string, t
 }
 
 // Run runs any command as Healthcheck does, but the result does not count as the container's health.
-func (h *HealthChecker) Run(ctx context.Context, c Container, command []string, timeout time.Duration) (HealthResult, error) {
+func (h *HealthChecker) Run(
+	ctx context.Context, c Container, command []string, timeout time.Duration,
+) (HealthResult, error) {
 	runtime, err := findRuntime("/proc", c)
 	var result HealthResult
 	if err == nil {
@@ -156,7 +165,8 @@ func (h *HealthChecker) Run(ctx context.Context, c Container, command []string, 
 	}
 	if errors.Is(err, errNoRuntime) {
 		h.slow.Do(func() {
-			h.opts.Logger.Warn("running health checks through Podman, which writes to disk for each check", "reason", err)
+			h.opts.Logger.Warn("running health checks through Podman, which writes to disk for each check",
+				"reason", err)
 		})
 	}
 	if errors.Is(err, errNoRuntime) || errors.Is(err, fs.ErrNotExist) {
@@ -178,7 +188,9 @@ func healthCommand(test []string) []string {
 	return nil
 }
 
-func (h *HealthChecker) throughPodman(ctx context.Context, id, user string, command []string, timeout time.Duration) (HealthResult, error) {
+func (h *HealthChecker) throughPodman(
+	ctx context.Context, id, user string, command []string, timeout time.Duration,
+) (HealthResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var output tail
@@ -204,7 +216,10 @@ func (h *HealthChecker) recordPassed(key string, pid int) {
 	h.passed[key] = pid
 	text, err := json.Marshal(h.passed)
 	if err == nil {
-		err = errors.Join(os.MkdirAll(h.opts.Dir, 0o700), os.WriteFile(filepath.Join(h.opts.Dir, passedFile), text, 0o600))
+		err = errors.Join(
+			os.MkdirAll(h.opts.Dir, 0o700),
+			os.WriteFile(filepath.Join(h.opts.Dir, passedFile), text, 0o600),
+		)
 	}
 	if err != nil { // harmless: the next daemon checks again
 		h.opts.Logger.Debug("cannot record healthy containers", "error", err)
@@ -212,7 +227,9 @@ func (h *HealthChecker) recordPassed(key string, pid int) {
 }
 
 // run has the shell run command with the container's OCI runtime.
-func (h *HealthChecker) run(ctx context.Context, c Container, runtime ociRuntime, command []string, timeout time.Duration) (HealthResult, error) {
+func (h *HealthChecker) run(
+	ctx context.Context, c Container, runtime ociRuntime, command []string, timeout time.Duration,
+) (HealthResult, error) {
 	process, err := runtime.process(command)
 	if err != nil {
 		return HealthResult{}, err
@@ -370,7 +387,15 @@ func findRuntime(proc string, c Container) (ociRuntime, error) {
 	id := ""
 	words := strings.Split(string(line), "\x00")
 	for i, word := range words[:len(words)-1] {
-		to, known := map[string]*string{"-c": &id, "--cid": &id, "-r": &r.program, "--runtime": &r.program, "-b": &r.bundle, "--bundle": &r.bundle}[word]
+		fieldByFlag := map[string]*string{
+			"-c":        &id,
+			"--cid":     &id,
+			"-r":        &r.program,
+			"--runtime": &r.program,
+			"-b":        &r.bundle,
+			"--bundle":  &r.bundle,
+		}
+		to, known := fieldByFlag[word]
 		if known && *to == "" {
 			*to = words[i+1]
 		}
@@ -484,7 +509,8 @@ func (h *HealthChecker) clear() error {
 // launchChild is the default for HealthOptions.Launch.
 func launchChild(command []string, stream *os.File) error {
 	cmd := exec.Command(command[0], command[1:]...)
-	cmd.Stdin, cmd.Stdout = stream, stream
+	cmd.Stdin = stream
+	cmd.Stdout = stream
 	if err := cmd.Start(); err != nil {
 		return err
 	}
@@ -558,7 +584,8 @@ func readProcess(proc string, pid int) (process, error) {
 // not count, although its cgroup name also contains the ID.
 func InContainer(proc string, pid int, id string) bool {
 	groups, err := os.ReadFile(filepath.Join(proc, strconv.Itoa(pid), "cgroup"))
-	return err == nil && pid > 1 && id != "" && strings.Contains(strings.ReplaceAll(string(groups), "conmon-"+id, ""), id)
+	return err == nil && pid > 1 && id != "" &&
+		strings.Contains(strings.ReplaceAll(string(groups), "conmon-"+id, ""), id)
 }
 
 // killNoted kills the check whose PID the runtime wrote to file.

@@ -11,8 +11,8 @@ import (
 const maxHostsFile = 64 << 10
 
 // withoutLoopbackNames keeps the names that lead to the node's loopback interface out of a container with its own
-// network. Podman would copy the node's /etc/hosts, where Debian gives the host name the address 127.0.1.1. Podman 4 has
-// no such setting, so hook.sh removes that line there.
+// network. Podman would copy the node's /etc/hosts, where Debian gives the host name the address 127.0.1.1. Podman 4
+// has no such setting, so hook.sh removes that line there.
 func (e *Engine) withoutLoopbackNames(ctx context.Context, s Spec, g *createRequest) error {
 	ownNetwork := s.NetworkMode == "" || s.NetworkMode == NetworkNone
 	if !ownNetwork || e.socket != systemSocket {

@@ -52,7 +52,12 @@ func (e *Engine) Image(ctx context.Context, ref string) (Image, error) {
 }
 
 func inspectImage(ref string) request {
-	return request{op: "inspect image " + ref, path: "/images/%s/json", values: []string{ref}, missing: ErrImageNotFound}
+	return request{
+		op:      "inspect image " + ref,
+		path:    "/images/%s/json",
+		values:  []string{ref},
+		missing: ErrImageNotFound,
+	}
 }
 
 // Images returns all images except intermediate ones, sorted by name.
@@ -122,9 +127,19 @@ func decodeImage(body []byte) (Image, error) {
 		return Image{}, fmt.Errorf("%w: image has no ID", ErrBadAnswer)
 	}
 	return Image{
-		ID: bareID(in.ID), Digest: in.Digest, Names: sorted(in.RepoTags), Digests: sorted(in.RepoDigests), Size: in.Size,
-		Architecture: in.Architecture, OS: in.OS, Variant: in.Variant, CreatedAt: toTime(in.Created), Labels: in.Labels,
-		Volumes: slices.Sorted(maps.Keys(in.Config.Volumes)), HealthCheck: in.healthCheck(), User: in.Config.User,
+		ID:           bareID(in.ID),
+		Digest:       in.Digest,
+		Names:        sorted(in.RepoTags),
+		Digests:      sorted(in.RepoDigests),
+		Size:         in.Size,
+		Architecture: in.Architecture,
+		OS:           in.OS,
+		Variant:      in.Variant,
+		CreatedAt:    toTime(in.Created),
+		Labels:       in.Labels,
+		Volumes:      slices.Sorted(maps.Keys(in.Config.Volumes)),
+		HealthCheck:  in.healthCheck(),
+		User:         in.Config.User,
 	}, nil
 }
 
@@ -134,7 +149,13 @@ func (in inspectedImage) healthCheck() *HealthCheck {
 	if h == nil || len(h.Test) == 0 {
 		return nil
 	}
-	return &HealthCheck{Test: h.Test, Interval: h.Interval, Timeout: h.Timeout, StartPeriod: h.StartPeriod, Retries: h.Retries}
+	return &HealthCheck{
+		Test:        h.Test,
+		Interval:    h.Interval,
+		Timeout:     h.Timeout,
+		StartPeriod: h.StartPeriod,
+		Retries:     h.Retries,
+	}
 }
 
 // decodeImages parses the response of GET /libpod/images/json.
@@ -162,8 +183,15 @@ func decodeImages(body []byte) ([]Image, error) {
 		}
 		seen[id] = true
 		all = append(all, Image{
-			ID: id, Digest: r.Digest, Names: sorted(r.RepoTags), Digests: sorted(r.RepoDigests), Size: r.Size, Architecture: r.Arch, OS: r.OS,
-			CreatedAt: time.Unix(r.Created, 0).UTC(), Labels: r.Labels,
+			ID:           id,
+			Digest:       r.Digest,
+			Names:        sorted(r.RepoTags),
+			Digests:      sorted(r.RepoDigests),
+			Size:         r.Size,
+			Architecture: r.Arch,
+			OS:           r.OS,
+			CreatedAt:    time.Unix(r.Created, 0).UTC(),
+			Labels:       r.Labels,
 		})
 	}
 	lean.SortFunc(all, func(a, b Image) int {
@@ -234,7 +262,8 @@ type PullOptions struct {
 	// Suspect requests that the image be verified, and pulled again if it is damaged. Engine.Pull verifies only what it
 	// has just pulled; wrappers also verify an image that is present.
 	Suspect bool
-	// FromCluster lets a wrapper fetch an image that was pushed to the cluster despite PullNever. Engine.Pull ignores it.
+	// FromCluster lets a wrapper fetch an image that was pushed to the cluster despite PullNever.
+	// Engine.Pull ignores it.
 	FromCluster bool
 	// TLSVerify, if not nil, overrides the setting in /etc/containers/registries.conf.
 	TLSVerify *bool
@@ -268,7 +297,8 @@ func (e *Engine) Pull(ctx context.Context, ref string, o PullOptions, progress f
 		return local, fits(ref, local, want)
 	case o.Policy == PullAlways:
 	case o.Policy != "" && o.Policy != PullMissing:
-		return Image{}, fmt.Errorf("pull image %s: %w", ref, bad("Policy", "%q must be missing, always or never", o.Policy))
+		invalid := bad("Policy", "%q must be missing, always or never", o.Policy)
+		return Image{}, fmt.Errorf("pull image %s: %w", ref, invalid)
 	case err == nil && fits(ref, local, want) == nil:
 		return local, nil
 	}
@@ -335,7 +365,8 @@ func fits(ref string, image Image, want Platform) error {
 	if want.Runs(image.Platform()) {
 		return nil
 	}
-	return fmt.Errorf("use image %s: %w: found %s, need %s; try: %s", ref, ErrWrongPlatform, image.Platform(), want, Hint(ErrWrongPlatform))
+	return fmt.Errorf("use image %s: %w: found %s, need %s; try: %s",
+		ref, ErrWrongPlatform, image.Platform(), want, Hint(ErrWrongPlatform))
 }
 
 // onDockerHub expands a short image name as Docker does.
@@ -347,11 +378,19 @@ func onDockerHub(ref string) string {
 }
 
 // pull pulls an image and returns its ID.
-func (e *Engine) pull(parent context.Context, ref string, o PullOptions, want Platform, progress func(string)) (string, error) {
+func (e *Engine) pull(
+	parent context.Context, ref string, o PullOptions, want Platform, progress func(string),
+) (string, error) {
 	op := "pull image " + ref
 	ctx, cancel := context.WithTimeout(parent, e.limits.Transfer)
 	defer cancel()
-	r := request{op: op, method: http.MethodPost, path: "/images/pull", pulls: true, query: url.Values{"reference": {ref}, "policy": {"always"}}}
+	r := request{
+		op:     op,
+		method: http.MethodPost,
+		path:   "/images/pull",
+		pulls:  true,
+		query:  url.Values{"reference": {ref}, "policy": {"always"}},
+	}
 	if o.Platform != "" || want.Variant == "v6" {
 		r.query.Set("OS", want.OS)
 		r.query.Set("Arch", want.Architecture)
@@ -560,8 +599,8 @@ func CachedSources(config, name string) ([]Source, error) {
 	return out, nil
 }
 
-// findRegistry returns the entry with the longest prefix of name, from the last file that has it, or nil. It reads the files
-// one by one, because the library knows only one of Podman 6's drop-in directories.
+// findRegistry returns the entry with the longest prefix of name, from the last file that has it, or nil. It reads the
+// files one by one, because the library knows only one of Podman 6's drop-in directories.
 func findRegistry(config, name string) (best *sysregistriesv2.Registry, _ error) {
 	for _, file := range RegistryFiles(config) {
 		if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
@@ -583,7 +622,12 @@ func findRegistry(config, name string) (best *sysregistriesv2.Registry, _ error)
 // registry, the first file with an entry wins.
 func ownLogins(root string) map[string]Login {
 	out := map[string]Login{}
-	for _, name := range []string{"run/containers/0/auth.json", "root/.config/containers/auth.json", "root/.docker/config.json"} {
+	authFiles := []string{
+		"run/containers/0/auth.json",
+		"root/.config/containers/auth.json",
+		"root/.docker/config.json",
+	}
+	for _, name := range authFiles {
 		var file struct {
 			Auths map[string]struct{ Auth []byte }
 		}

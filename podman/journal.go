@@ -166,7 +166,9 @@ func (e *Engine) useJournal() (f *journalFeed, release func()) {
 }
 
 // followJournal calls take for each of a container's records until conmon, which it closes, has exited.
-func (e *Engine) followJournal(ctx context.Context, id string, conmon *os.File, take func(Stream, io.Reader) error) error {
+func (e *Engine) followJournal(
+	ctx context.Context, id string, conmon *os.File, take func(Stream, io.Reader) error,
+) error {
 	exited := make(chan struct{})
 	defer conmon.Close()
 	go func() {

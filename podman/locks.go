@@ -174,8 +174,8 @@ func noneOf(names []string) string {
 	return "(?:" + strings.Join(choices, "|") + ")"
 }
 
-// Locked returns the containers on which Watch has found an operation of Podman to hang, sorted by name. They have their
-// last known state, as in List and in snapshots. One that Watch has never seen has only its ID.
+// Locked returns the containers on which Watch has found an operation of Podman to hang, sorted by name. They have
+// their last known state, as in List and in snapshots. One that Watch has never seen has only its ID.
 func (e *Engine) Locked() []Container {
 	locked, _ := e.containerLocks.exclude("id")
 	all := slices.Collect(maps.Values(locked))

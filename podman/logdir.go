@@ -94,7 +94,8 @@ func (d *LogDir) logs() (paths []string) {
 func (d *LogDir) limit() (int64, error) {
 	var s unix.Statfs_t
 	err := unix.Statfs(d.path, &s)
-	return min(cmp.Or(int64(s.Blocks)*int64(s.Bsize)/logShare, maxMemoryLog), maxMemoryLog), os.NewSyscallError("statfs", err)
+	share := int64(s.Blocks) * int64(s.Bsize) / logShare
+	return min(cmp.Or(share, maxMemoryLog), maxMemoryLog), os.NewSyscallError("statfs", err)
 }
 
 // Assign makes a new container log to d, unless s selects a driver or a path. If it fails, s is unchanged.
@@ -220,7 +221,9 @@ func isAt(file *os.File, path string) bool {
 }
 
 // Sweep deletes the logs of removed containers. known may be outdated, so it confirms each removal with inspect.
-func (d *LogDir) Sweep(ctx context.Context, known []Container, inspect func(ctx context.Context, name string) (Container, error)) error {
+func (d *LogDir) Sweep(
+	ctx context.Context, known []Container, inspect func(ctx context.Context, name string) (Container, error),
+) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	maps.DeleteFunc(d.assigned, func(_ string, at time.Time) bool { return time.Since(at) > createTime })

@@ -27,7 +27,12 @@ const (
 
 // stateChecks lists the delays between checks for a container's exit after its log file is closed. conmon closes the
 // file a few milliseconds before Podman learns of the exit, and also on rotation.
-var stateChecks = []time.Duration{20 * time.Millisecond, 100 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second}
+var stateChecks = []time.Duration{
+	20 * time.Millisecond,
+	100 * time.Millisecond,
+	500 * time.Millisecond,
+	2 * time.Second,
+}
 
 // followFile delivers the records of a log until the container exits.
 func (e *Engine) followFile(ctx context.Context, id string, log *logFile) error {
@@ -51,7 +56,8 @@ func (e *Engine) followFile(ctx context.Context, id string, log *logFile) error 
 			ended = ended || !source.running
 			due = time.Time{}
 			if len(checks) > 0 {
-				due, checks = time.Now().Add(checks[0]), checks[1:]
+				due = time.Now().Add(checks[0])
+				checks = checks[1:]
 			}
 		}
 		deadline := due
@@ -69,7 +75,8 @@ func (e *Engine) followFile(ctx context.Context, id string, log *logFile) error 
 		case err != nil, ended:
 			return err
 		case closed:
-			due, checks = time.Now().Add(stateChecks[0]), stateChecks[1:]
+			due = time.Now().Add(stateChecks[0])
+			checks = stateChecks[1:]
 		case changes.rotations > before: // conmon is alive, so Podman can sleep on
 			due = time.Time{}
 		}

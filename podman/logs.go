@@ -79,7 +79,8 @@ func (e *Engine) Logs(ctx context.Context, id string, opts LogOptions, deliver f
 			began := time.Now()
 			answer, refused := e.openLogs(ctx, op, id, opts, source, &lines)
 			switch {
-			case errors.Is(refused, ErrNoAddress): // Podman 4.3 returns this if the journal has no entries for the container
+			case errors.Is(refused, ErrNoAddress):
+				// Podman 4.3 returns this if the journal has no entries for the container.
 			case refused != nil:
 				return refused
 			default:
@@ -109,7 +110,9 @@ func (e *Engine) Logs(ctx context.Context, id string, opts LogOptions, deliver f
 // untilFirstLine disables the response timeout when following: Podman before 5.3 sends no headers until the first line.
 const untilFirstLine = math.MaxInt64
 
-func (e *Engine) openLogs(ctx context.Context, op, id string, opts LogOptions, source logSource, lines *assembler) (io.ReadCloser, error) {
+func (e *Engine) openLogs(
+	ctx context.Context, op, id string, opts LogOptions, source logSource, lines *assembler,
+) (io.ReadCloser, error) {
 	begin := e.limits.Call
 	if opts.Follow {
 		begin = untilFirstLine
@@ -124,7 +127,12 @@ func (e *Engine) openLogs(ctx context.Context, op, id string, opts LogOptions, s
 			opts.Since = time.Time{}
 		}
 	}
-	query := url.Values{"stdout": {"true"}, "stderr": {"true"}, "timestamps": {"true"}, "follow": {strconv.FormatBool(opts.Follow)}}
+	query := url.Values{
+		"stdout":     {"true"},
+		"stderr":     {"true"},
+		"timestamps": {"true"},
+		"follow":     {strconv.FormatBool(opts.Follow)},
+	}
 	if opts.Tail > 0 {
 		query.Set("tail", strconv.Itoa(opts.Tail))
 	}
@@ -139,7 +147,8 @@ func (e *Engine) openLogs(ctx context.Context, op, id string, opts LogOptions, s
 // sinceEndsFollowing reports whether this Podman version stops following the journal immediately when "since" is set.
 // Before 4.4, Podman follows only if the container's start event is among the entries it reads.
 func sinceEndsFollowing(version string) bool {
-	return slices.ContainsFunc([]string{"4.0.", "4.1.", "4.2.", "4.3."}, func(old string) bool { return strings.HasPrefix(version, old) })
+	hasPrefix := func(old string) bool { return strings.HasPrefix(version, old) }
+	return slices.ContainsFunc([]string{"4.0.", "4.1.", "4.2.", "4.3."}, hasPrefix)
 }
 
 // awaitJournal waits for a running container to write a journal entry, and reports whether to keep following. Podman
@@ -152,7 +161,8 @@ func (e *Engine) awaitJournal(ctx context.Context, id string, since time.Time) b
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// Also match conmon's scope, for which systemd logs a line when the container exits.
-	journal := exec.CommandContext(ctx, "journalctl", "--follow", "--lines=all", "--quiet", "--output=cat", "--since=@"+strconv.FormatInt(since.Unix(), 10),
+	journal := exec.CommandContext(ctx, "journalctl", "--follow", "--lines=all", "--quiet", "--output=cat",
+		"--since=@"+strconv.FormatInt(since.Unix(), 10),
 		"CONTAINER_ID_FULL="+id, "+", "UNIT=libpod-conmon-"+id+".scope")
 	out, err := journal.StdoutPipe()
 	if err != nil || journal.Start() != nil {
@@ -206,7 +216,8 @@ func (a *assembler) readRecord(stream Stream, record io.Reader) error {
 			at, text = stamped(text)
 		}
 		if !line.began {
-			line.began, line.at = true, at
+			line.began = true
+			line.at = at
 		}
 		line.text = append(line.text, text...)
 		if err := a.overflow(stream, line); err != nil {
@@ -216,7 +227,8 @@ func (a *assembler) readRecord(stream Stream, record io.Reader) error {
 			continue
 		}
 		if whole, ended := bytes.CutSuffix(line.text, []byte("\n")); ended {
-			line.began, line.text = false, line.text[:0]
+			line.began = false
+			line.text = line.text[:0]
 			return a.put(LogLine{Time: line.at, Stream: stream, Text: string(whole)})
 		}
 		return nil

@@ -34,15 +34,17 @@ type Subnet struct {
 
 // Network is a Podman network on this machine.
 type Network struct {
-	Name      string            `json:"name"`
-	Driver    string            `json:"driver,omitempty"` // default "bridge"
-	Internal  bool              `json:"internal,omitempty"`
-	IPv6      bool              `json:"ipv6,omitempty"`
-	DNS       bool              `json:"dns,omitempty"`       // containers can resolve each other's names
-	Subnets   []Subnet          `json:"subnets,omitempty"`   // default: Podman chooses
-	Interface string            `json:"interface,omitempty"` // the bridge, or the parent of a macvlan or ipvlan; default: Podman chooses
-	Options   map[string]string `json:"options,omitempty"`   // accepts Podman or Docker names; returned with Podman names
-	Labels    map[string]string `json:"labels,omitempty"`
+	Name     string   `json:"name"`
+	Driver   string   `json:"driver,omitempty"` // default "bridge"
+	Internal bool     `json:"internal,omitempty"`
+	IPv6     bool     `json:"ipv6,omitempty"`
+	DNS      bool     `json:"dns,omitempty"`     // containers can resolve each other's names
+	Subnets  []Subnet `json:"subnets,omitempty"` // default: Podman chooses
+	// Interface is the bridge, or the parent of a macvlan or ipvlan. By default, Podman chooses it.
+	Interface string `json:"interface,omitempty"`
+	// Options accepts Podman's or Docker's names, and is returned with Podman's.
+	Options map[string]string `json:"options,omitempty"`
+	Labels  map[string]string `json:"labels,omitempty"`
 }
 
 // EnsureNetwork returns the named network, creating it if necessary. If it exists with different settings, the error
@@ -92,11 +94,18 @@ func (e *Engine) NetworkBackend(ctx context.Context) (string, error) {
 // attached, the error matches ErrInUse.
 func (e *Engine) RemoveNetwork(ctx context.Context, name string) error {
 	op := "remove network " + name
-	r := request{op: op, method: http.MethodDelete, path: "/networks/%s", values: []string{name}, missing: ErrNetworkNotFound}
+	r := request{
+		op:      op,
+		method:  http.MethodDelete,
+		path:    "/networks/%s",
+		values:  []string{name},
+		missing: ErrNetworkNotFound,
+	}
 	err := e.call(ctx, r, func(_ http.Header, body []byte) error {
 		// Podman responds with 200 and reports the failure in the body, without a reason.
 		var reports []struct{ Err json.RawMessage }
-		if json.Unmarshal(body, &reports) == nil && len(reports) > 0 && len(reports[0].Err) > 0 && string(reports[0].Err) != "null" {
+		if json.Unmarshal(body, &reports) == nil && len(reports) > 0 &&
+			len(reports[0].Err) > 0 && string(reports[0].Err) != "null" {
 			return refused(ErrInUse, http.StatusOK, "containers are attached to the network")
 		}
 		return nil
@@ -122,8 +131,14 @@ func (e *Engine) network(ctx context.Context, name string) (Network, error) {
 // 5.x only a few.
 func (n Network) wire() (types.Network, error) {
 	w := types.Network{
-		Name: n.Name, Driver: n.Driver, Internal: n.Internal, IPv6Enabled: n.IPv6, DNSEnabled: n.DNS, NetworkInterface: n.Interface,
-		Options: map[string]string{}, Labels: n.Labels,
+		Name:             n.Name,
+		Driver:           n.Driver,
+		Internal:         n.Internal,
+		IPv6Enabled:      n.IPv6,
+		DNSEnabled:       n.DNS,
+		NetworkInterface: n.Interface,
+		Options:          map[string]string{},
+		Labels:           n.Labels,
 	}
 	bridge := n.Driver == types.BridgeNetworkDriver
 	for key, value := range n.Options {
@@ -194,7 +209,8 @@ func (n Network) differs(found Network) error {
 		return nil
 	}
 	slices.Sort(what)
-	return fmt.Errorf("create network %s: %w: it already exists with %s; try: remove its containers and then the network",
+	return fmt.Errorf("create network %s: %w: it already exists with %s; "+
+		"try: remove its containers and then the network",
 		n.Name, ErrConflict, strings.Join(what, ", "))
 }
 
@@ -228,7 +244,12 @@ var networkDirOption = lean.Regexp(`(?m)^\s*network_config_dir\s*=\s*["'](/[^"']
 // They may not exist while there is only the default network.
 func NetworkDirs(root string) []string {
 	dirs := []string{"/etc/containers/networks", "/etc/cni/net.d"}
-	for _, pattern := range []string{"usr/share/containers/containers.conf", "etc/containers/containers.conf", "etc/containers/containers.conf.d/*.conf"} {
+	patterns := []string{
+		"usr/share/containers/containers.conf",
+		"etc/containers/containers.conf",
+		"etc/containers/containers.conf.d/*.conf",
+	}
+	for _, pattern := range patterns {
 		files, _ := filepath.Glob(filepath.Join(root, pattern)) // the pattern is valid
 		for _, path := range files {
 			text, _ := os.ReadFile(path) // Podman cannot use an unreadable file either
@@ -326,7 +347,8 @@ func (e *Engine) addresses(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	e.own.all, e.own.own = all, ownAddresses(found, networks)
+	e.own.all = all
+	e.own.own = ownAddresses(found, networks)
 	return e.own.own, nil
 }
 

@@ -34,7 +34,11 @@ func probe(ctx context.Context, c Container, test []string, timeout time.Duratio
 		err = connectTo(bounded, test[0], netip.AddrPortFrom(address, uint16(port)).String(), host, "/"+path)
 	}
 	if err != nil {
-		return HealthResult{TimedOut: bounded.Err() != nil, ExitCode: 1, Output: fmt.Sprintf("%.*s", maxHealthOutput, err)}, ctx.Err()
+		return HealthResult{
+			TimedOut: bounded.Err() != nil,
+			ExitCode: 1,
+			Output:   fmt.Sprintf("%.*s", maxHealthOutput, err),
+		}, ctx.Err()
 	}
 	return HealthResult{Passed: true}, nil
 }
@@ -56,8 +60,9 @@ func connectTo(ctx context.Context, kind, address, host, path string) error {
 	// Use a transport directly, so that no proxy or redirect sends the request elsewhere.
 	transport := &http.Transport{DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10}
 	name, _, _ := strings.Cut(host, ":")
-	transport.TLSClientConfig = &tls.Config{ServerName: name, InsecureSkipVerify: true} // such services sign their own certificates
-	defer transport.CloseIdleConnections()                                              // also cancels a pending dial
+	// Such services sign their own certificates.
+	transport.TLSClientConfig = &tls.Config{ServerName: name, InsecureSkipVerify: true}
+	defer transport.CloseIdleConnections() // also cancels a pending dial
 	response, err := transport.RoundTrip(request)
 	if err != nil {
 		return err

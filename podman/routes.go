@@ -28,7 +28,8 @@ type Routes struct {
 // initialized or running. It returns the same errors as Start.
 func (e *Engine) Init(ctx context.Context, id string) error {
 	e.keepHook(ctx)
-	c, err := fetch(ctx, e, request{op: "start container " + id, path: "/containers/%s/json", values: []string{id}}, decodeJSON[attached])
+	inspect := request{op: "start container " + id, path: "/containers/%s/json", values: []string{id}}
+	c, err := fetch(ctx, e, inspect, decodeJSON[attached])
 	if err != nil {
 		return err
 	}
@@ -112,7 +113,9 @@ func (c attached) script(r Routes) (string, error) {
 	}
 	if c.ResolvConfPath != "" { // Podman 4.3 lists only the `dns:` servers if any are set; keep those
 		file := quote(c.ResolvConfPath)
-		w("if grep -qxF 'nameserver %[1]s' %[2]s; then { grep -v ^nameserver %[2]s || :; echo 'nameserver %[1]s'; } >%[2]s.new; cmp -s %[2]s.new %[2]s || cat %[2]s.new >%[2]s; fi", via, file)
+		w("if grep -qxF 'nameserver %[1]s' %[2]s; then "+
+			"{ grep -v ^nameserver %[2]s || :; echo 'nameserver %[1]s'; } >%[2]s.new; "+
+			"cmp -s %[2]s.new %[2]s || cat %[2]s.new >%[2]s; fi", via, file)
 	}
 	if gateway := c.NetworkSettings.Networks[r.Default].Gateway; gateway.IsValid() {
 		w("ip route replace default via %s metric 10", gateway) // Podman's routes have metric 100
@@ -121,7 +124,8 @@ func (c attached) script(r Routes) (string, error) {
 	w("ip route replace default via %s table %s", via, replyTable)
 	for _, from := range r.Ranges {
 		w("ip route replace throw %s table %s", from, replyTable)
-		w("ip rule list from %[1]s table %[2]s | grep -q . || ip rule add from %[1]s table %[2]s priority 32000", from, replyTable)
+		w("ip rule list from %[1]s table %[2]s | grep -q . || ip rule add from %[1]s table %[2]s priority 32000",
+			from, replyTable)
 	}
 	return b.String(), nil
 }

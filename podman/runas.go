@@ -24,9 +24,11 @@ type accountKey struct {
 	pid             int
 }
 
-// RunAs is like Run, for a user in the form NAME[:GROUP]. An empty user means the container's. In an image without sh and
-// id, the command runs through Podman.
-func (h *HealthChecker) RunAs(ctx context.Context, c Container, user string, command []string, timeout time.Duration) (HealthResult, error) {
+// RunAs is like Run, for a user in the form NAME[:GROUP]. An empty user means the container's. In an image without sh
+// and id, the command runs through Podman.
+func (h *HealthChecker) RunAs(
+	ctx context.Context, c Container, user string, command []string, timeout time.Duration,
+) (HealthResult, error) {
 	if user == "" {
 		return h.Run(ctx, c, command, timeout)
 	}
@@ -80,9 +82,11 @@ func (a *account) apply(process map[string]json.RawMessage) {
 	all := append([]string{}, before.Bounding...)
 	capabilities := map[string][]string{"bounding": all}
 	if a.UID == 0 {
-		capabilities["effective"], capabilities["permitted"] = all, all
+		capabilities["effective"] = all
+		capabilities["permitted"] = all
 	}
-	for key, value := range map[string]any{"user": a, "env": append(env, "HOME="+a.home), "capabilities": capabilities} {
+	overrides := map[string]any{"user": a, "env": append(env, "HOME="+a.home), "capabilities": capabilities}
+	for key, value := range overrides {
 		process[key], _ = json.Marshal(value) // cannot fail
 	}
 }

@@ -184,13 +184,18 @@ func (s Spec) resources(g *createRequest) error {
 		limits.Memory = &specs.LinuxMemory{Limit: &s.Limits.Memory}
 	}
 	if s.Limits.PIDs != 0 {
-		limits.Pids = &specs.LinuxPids{Limit: max(s.Limits.PIDs, 0)} // Podman treats 0 as unlimited; Debian 12's crun rejects -1
+		// Podman treats 0 as unlimited; Debian 12's crun rejects -1.
+		limits.Pids = &specs.LinuxPids{Limit: max(s.Limits.PIDs, 0)}
 	}
 	if limits.CPU != nil || limits.Memory != nil || limits.Pids != nil {
 		g.ResourceLimits = limits
 	}
 	for name, u := range s.Ulimits {
-		g.Rlimits = append(g.Rlimits, specs.POSIXRlimit{Type: strings.ToLower(name), Soft: rlimit(u.Soft), Hard: rlimit(u.Hard)})
+		g.Rlimits = append(g.Rlimits, specs.POSIXRlimit{
+			Type: strings.ToLower(name),
+			Soft: rlimit(u.Soft),
+			Hard: rlimit(u.Hard),
+		})
 	}
 	if s.ShmSize > 0 && !s.IPCHost {
 		g.ShmSize = &s.ShmSize
@@ -228,7 +233,8 @@ func (s Spec) security(g *createRequest) error {
 	g.CapAdd = s.capabilities()
 	g.CapDrop = s.CapDrop
 	if s.ReadOnly {
-		g.ReadOnlyFilesystem, g.ReadWriteTmpfs = new(true), new(false)
+		g.ReadOnlyFilesystem = new(true)
+		g.ReadWriteTmpfs = new(false)
 	}
 	if s.PIDHost {
 		g.PidNS.NSMode = "host"
@@ -281,7 +287,8 @@ func securityOption(g *createRequest, line string) error {
 	case "proc-opts":
 		g.ProcOpts = append(g.ProcOpts, strings.Split(value, ",")...)
 	default:
-		return bad("SecurityOpt", "unknown option %q: must be seccomp, apparmor, label, no-new-privileges, mask, unmask or proc-opts", name)
+		return bad("SecurityOpt", "unknown option %q: "+
+			"must be seccomp, apparmor, label, no-new-privileges, mask, unmask or proc-opts", name)
 	}
 	return nil
 }
@@ -444,7 +451,8 @@ func (s Spec) network(g *createRequest) (err error) {
 			g.DNSServers = append(g.DNSServers, ip)
 		}
 	}
-	g.DNSSearch, g.DNSOptions = s.DNSSearch, s.DNSOptions
+	g.DNSSearch = s.DNSSearch
+	g.DNSOptions = s.DNSOptions
 	return nil
 }
 
@@ -516,9 +524,19 @@ func (s Spec) mounts(g *createRequest) error {
 			if !filepath.IsAbs(m.Source) {
 				return bad("Mounts", "%s: the source %q is not an absolute path", m.Target, m.Source)
 			}
-			g.Mounts = append(g.Mounts, specs.Mount{Type: "bind", Source: m.Source, Destination: m.Target, Options: m.options()})
+			g.Mounts = append(g.Mounts, specs.Mount{
+				Type:        "bind",
+				Source:      m.Source,
+				Destination: m.Target,
+				Options:     m.options(),
+			})
 		case MountTmpfs:
-			g.Mounts = append(g.Mounts, specs.Mount{Type: "tmpfs", Source: "tmpfs", Destination: m.Target, Options: m.options()})
+			g.Mounts = append(g.Mounts, specs.Mount{
+				Type:        "tmpfs",
+				Source:      "tmpfs",
+				Destination: m.Target,
+				Options:     m.options(),
+			})
 		default:
 			return bad("Mounts", "%s: type %q must be volume, bind or tmpfs", m.Target, m.Type)
 		}
@@ -569,7 +587,8 @@ func (s Spec) devices(g *createRequest) error {
 		g.Devices = append(g.Devices, specs.LinuxDevice{Path: name})
 	}
 	for _, d := range s.Devices {
-		source, target := d.Source, cmp.Or(d.Target, d.Source)
+		source := d.Source
+		target := cmp.Or(d.Target, d.Source)
 		if found, err := filepath.EvalSymlinks(source); err == nil {
 			source = found
 		}
@@ -578,7 +597,8 @@ func (s Spec) devices(g *createRequest) error {
 				return bad("Devices", "%q is not an absolute path", path)
 			}
 			if strings.Contains(path, ":") {
-				return bad("Devices", "Podman does not allow a colon in device path %s; use a different path in the container", path)
+				return bad("Devices", "Podman does not allow a colon in device path %s; "+
+					"use a different path in the container", path)
 			}
 		}
 		permissions := cmp.Or(d.Permissions, "rwm")
@@ -587,7 +607,12 @@ func (s Spec) devices(g *createRequest) error {
 		}
 		if s.Privileged && source != target {
 			// Podman ignores Devices for a privileged container and exposes all devices under their host names.
-			g.Mounts = append(g.Mounts, specs.Mount{Type: "bind", Source: source, Destination: target, Options: []string{"rbind"}})
+			g.Mounts = append(g.Mounts, specs.Mount{
+				Type:        "bind",
+				Source:      source,
+				Destination: target,
+				Options:     []string{"rbind"},
+			})
 			continue
 		}
 		g.Devices = append(g.Devices, specs.LinuxDevice{Path: source + ":" + target + ":" + permissions})

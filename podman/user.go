@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// User returns the IDs that a container runs with, which may come from its image. The container need not have started. gid
-// is -1 if it is not known. The error matches ErrNotFound if there is no such container or user.
+// User returns the IDs that a container runs with, which may come from its image. The container need not have started.
+// gid is -1 if it is not known. The error matches ErrNotFound if there is no such container or user.
 func (e *Engine) User(ctx context.Context, id string) (uid, gid int, err error) {
 	r := request{op: "look up the user of container " + id, path: "/containers/%s/json", values: []string{id}}
 	c, err := fetch(ctx, e, r, decodeJSON[struct{ Config struct{ User string } }])

@@ -22,7 +22,8 @@ type Volume struct {
 	Labels     map[string]string `json:"labels,omitempty"`
 	Mountpoint string            `json:"mountpoint,omitempty"` // output only; empty while unmounted by its driver
 	Anonymous  bool              `json:"anonymous,omitempty"`  // output only; created without a name for one container
-	MountCount int               `json:"mountCount,omitempty"` // output only; Podman mounts a volume that has Options only if this is 0
+	// MountCount is output only. Podman mounts a volume that has Options only if this is 0.
+	MountCount int `json:"mountCount,omitempty"`
 	// KeepOwner stops Podman from resetting the owner and mode of the volume's directory when a container first mounts
 	// it. It is input only, and is ignored if there are Options.
 	KeepOwner bool `json:"-"`
@@ -39,7 +40,12 @@ func (e *Engine) EnsureVolume(ctx context.Context, v Volume) (Volume, error) {
 	if v.KeepOwner && len(options) == 0 {
 		options = keepOwner()
 	}
-	inspect := request{op: "inspect volume " + v.Name, path: "/volumes/%s/json", values: []string{v.Name}, missing: ErrVolumeNotFound}
+	inspect := request{
+		op:      "inspect volume " + v.Name,
+		path:    "/volumes/%s/json",
+		values:  []string{v.Name},
+		missing: ErrVolumeNotFound,
+	}
 	create := request{
 		op: "create volume " + v.Name, method: http.MethodPost, path: "/volumes/create",
 		body: map[string]any{"Name": v.Name, "Driver": v.Driver, "Options": options, "Labels": v.Labels},
@@ -69,7 +75,8 @@ func (e *Engine) RemoveVolume(ctx context.Context, name string) error {
 
 // differs returns an error if found has a different driver or options than v.
 func (v Volume) differs(found Volume) error {
-	same := maps.Equal(kept(v.Options), found.Options) || len(v.Options) == 0 && maps.Equal(kept(keepOwner()), found.Options)
+	same := maps.Equal(kept(v.Options), found.Options) ||
+		len(v.Options) == 0 && maps.Equal(kept(keepOwner()), found.Options)
 	if v.Driver == found.Driver && same {
 		return nil
 	}

@@ -230,7 +230,8 @@ func (w *watcher) relist(ctx context.Context) error {
 		default:
 			// Store the inspected name and state, so that a change back to the listed values is detected.
 			seen := r.key()
-			seen.name, seen.state = d.container.Name, d.container.State
+			seen.name = d.container.Name
+			seen.state = d.container.State
 			w.remember(d.container, seen, at)
 		}
 	}
@@ -432,7 +433,8 @@ func (w *watcher) locate(ctx context.Context, t *traces, m mailbox) {
 	info, err := w.engine.Info(ctx)
 	if err == nil {
 		var more bool
-		if more, err = t.add(info.Store.GraphRoot, filepath.Join(info.Store.GraphRoot, "libpod"), info.Store.RunRoot); more {
+		more, err = t.add(info.Store.GraphRoot, filepath.Join(info.Store.GraphRoot, "libpod"), info.Store.RunRoot)
+		if more {
 			wake(m.changes)
 		}
 	}
@@ -499,7 +501,8 @@ func watchTraces(root string) (*traces, error) {
 		return nil, fmt.Errorf("watch Podman's files: %w", err)
 	}
 	t := &traces{root: root, fd: fd, file: os.NewFile(uintptr(fd), "inotify"), watched: map[string]int{}}
-	if fd, err := unix.Open(filepath.Join(root, "proc/self/mountinfo"), unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0); err == nil {
+	mountInfo := filepath.Join(root, "proc/self/mountinfo")
+	if fd, err := unix.Open(mountInfo, unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0); err == nil {
 		t.mounts = os.NewFile(uintptr(fd), "mountinfo")
 	}
 	if _, err := t.add(exitsDir, defaultRun, defaultRoot, filepath.Join(defaultRoot, "libpod")); err != nil {

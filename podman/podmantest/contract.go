@@ -76,7 +76,7 @@ func newEngine(t testing.TB, h Harness, limits podman.Timeouts) *podman.Engine {
 }
 
 func (c *contract) context(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -192,7 +192,10 @@ func (c *contract) stopStart(t *testing.T) {
 	}))
 	c.h.Act(t, Start, id, "")
 	w.Until(t, "the container to run again", Sees(id, func(c podman.Container) bool {
-		return c.State == podman.StateRunning && c.StartedAt.After(first.StartedAt) && c.PID != first.PID && c.ExitCode == 0
+		return c.State == podman.StateRunning &&
+			c.StartedAt.After(first.StartedAt) &&
+			c.PID != first.PID &&
+			c.ExitCode == 0
 	}))
 	c.h.Act(t, Remove, id, "")
 	w.Until(t, "the container to be gone", func(s podman.Snapshot) bool {
@@ -210,7 +213,8 @@ func (c *contract) pauseRename(t *testing.T) {
 	c.h.Act(t, Unpause, id, "")
 	w.Until(t, "the container to run again", In(id, podman.StateRunning))
 	c.h.Act(t, Rename, id, "site")
-	w.Until(t, "the container to have its new name", Sees(id, func(c podman.Container) bool { return c.Name == "site" }))
+	renamed := func(c podman.Container) bool { return c.Name == "site" }
+	w.Until(t, "the container to have its new name", Sees(id, renamed))
 }
 
 func (c *contract) crash(t *testing.T) {
@@ -253,7 +257,8 @@ func (c *contract) killed(t *testing.T) {
 	id := c.start(t, Spec{Name: "web"})
 	s, _ := w.Until(t, "the container to run", In(id, podman.StateRunning))
 	web, _ := Find(s, id)
-	n, began := w.Count(), time.Now()
+	n := w.Count()
+	began := time.Now()
 	c.h.Service(t, ServiceKill)
 	s, at := w.After(t, n, "Podman to be down", func(s podman.Snapshot) bool { return !s.Up })
 	t.Logf("service killed → down: %s", at.Sub(began).Round(time.Millisecond))
@@ -268,7 +273,8 @@ func (c *contract) killed(t *testing.T) {
 	if _, err := c.e.Version(c.context(t)); !errors.Is(err, podman.ErrRefused) || podman.Hint(err) == "" {
 		t.Errorf("Version of a dead Podman: %v", err)
 	}
-	n, began = w.Count(), time.Now()
+	n = w.Count()
+	began = time.Now()
 	c.h.Service(t, ServiceStart)
 	s, at = w.After(t, n, "the container to be seen again, the same process", Sees(id, func(c podman.Container) bool {
 		return c.State == podman.StateRunning && c.PID == web.PID
@@ -281,7 +287,7 @@ func (c *contract) killed(t *testing.T) {
 	w.Until(t, "changes to be seen again", In(id, podman.StateExited))
 }
 
-// frozen: a Podman that hangs is found out when somebody asks it.
+// frozen checks that a request detects a hung Podman.
 func (c *contract) frozen(t *testing.T) {
 	w := Watch(t, c.e)
 	id := c.start(t, Spec{Name: "web"})
@@ -306,7 +312,8 @@ func (c *contract) frozen(t *testing.T) {
 	if !errors.Is(s.Err, podman.ErrTimeout) || !errors.Is(s.Err, podman.ErrDown) {
 		t.Errorf("the reason is %v, want ErrTimeout", s.Err)
 	}
-	n, began := w.Count(), time.Now()
+	n = w.Count()
+	began := time.Now()
 	c.h.Service(t, ServiceThaw)
 	thawed = true
 	_, at := w.After(t, n, "the container's end to be seen", In(id, podman.StateExited))
@@ -377,7 +384,8 @@ func (c *contract) acts(t *testing.T) {
 	for range 2 {
 		c.startReady(t, id)
 	}
-	if got = c.inspect(t, id); got.State != podman.StateRunning || len(got.Ports) != 1 || got.Ports[0].HostPort != 8081 {
+	got = c.inspect(t, id)
+	if got.State != podman.StateRunning || len(got.Ports) != 1 || got.Ports[0].HostPort != 8081 {
 		t.Errorf("a container that was started: %+v", got)
 	}
 	if err := c.e.Remove(ctx, id, false, false); !errors.Is(err, podman.ErrConflict) {
@@ -421,8 +429,14 @@ func (c *contract) stubborn(t *testing.T) {
 
 func (c *contract) refusals(t *testing.T) {
 	ctx := c.context(t)
-	c.startNow(t, c.create(t, podman.Spec{Name: "first", Ports: []podman.Port{{HostPort: 8082, ContainerPort: 80, Protocol: "tcp"}}}))
-	second := c.create(t, podman.Spec{Name: "second", Ports: []podman.Port{{HostPort: 8082, ContainerPort: 80, Protocol: "tcp"}}})
+	c.startNow(t, c.create(t, podman.Spec{
+		Name:  "first",
+		Ports: []podman.Port{{HostPort: 8082, ContainerPort: 80, Protocol: "tcp"}},
+	}))
+	second := c.create(t, podman.Spec{
+		Name:  "second",
+		Ports: []podman.Port{{HostPort: 8082, ContainerPort: 80, Protocol: "tcp"}},
+	})
 	if err := c.e.Start(ctx, second); !errors.Is(err, podman.ErrPortInUse) || !strings.Contains(err.Error(), "8082") {
 		t.Errorf("a port that is taken: %v, want ErrPortInUse with the port", err)
 	}
@@ -454,17 +468,21 @@ func (c *contract) images(t *testing.T) {
 	ctx := c.context(t)
 	image, err := c.e.Image(ctx, Image)
 	ok(t, err)
-	identified := len(image.ID) == 64 && strings.HasPrefix(image.Digest, "sha256:") && slices.Contains(image.Names, Image)
+	identified := len(image.ID) == 64 &&
+		strings.HasPrefix(image.Digest, "sha256:") &&
+		slices.Contains(image.Names, Image)
 	described := image.Size != 0 && image.OS == "linux" && image.Architecture != "" && !image.CreatedAt.IsZero()
 	if !identified || !described || image.HealthCheck != nil {
 		t.Errorf("the image is %+v", image)
 	}
-	if _, err := c.e.Image(ctx, "localhost/nothing:1"); !errors.Is(err, podman.ErrImageNotFound) || !errors.Is(err, podman.ErrNotFound) {
+	if _, err := c.e.Image(ctx, "localhost/nothing:1"); !errors.Is(err, podman.ErrImageNotFound) ||
+		!errors.Is(err, podman.ErrNotFound) {
 		t.Errorf("an image that is not there: %v", err)
 	}
 	ok(t, c.e.Tag(ctx, Image, "localhost/other/name:2"))
 	all, err := c.e.Images(ctx)
-	if err != nil || len(all) != 2 || all[0].ID != image.ID || !slices.Contains(all[0].Names, "localhost/other/name:2") {
+	if err != nil || len(all) != 2 || all[0].ID != image.ID ||
+		!slices.Contains(all[0].Names, "localhost/other/name:2") {
 		t.Errorf("one image with two names and another are listed as %+v, %v", all, err)
 	}
 	for range 2 {
@@ -484,14 +502,19 @@ func (c *contract) checkedImage(t *testing.T) {
 	ctx := c.context(t)
 	image, err := c.e.Image(ctx, CheckedImage)
 	ok(t, err)
-	if h := image.HealthCheck; h == nil || !slices.Equal(h.Test, []string{"CMD", "/app", "health"}) || h.Interval != time.Hour || h.Retries != 1 {
+	h := image.HealthCheck
+	if h == nil || !slices.Equal(h.Test, []string{"CMD", "/app", "health"}) || h.Interval != time.Hour || h.Retries != 1 {
 		t.Errorf("its health check is %+v", h)
 	}
 	if !slices.Equal(image.Volumes, []string{"/cache"}) {
 		t.Errorf("the image is %+v", image)
 	}
 	own := c.create(t, podman.Spec{Name: "own", Image: CheckedImage})
-	none := c.create(t, podman.Spec{Name: "none", Image: CheckedImage, Health: &podman.HealthCheck{Test: []string{"NONE"}}})
+	none := c.create(t, podman.Spec{
+		Name:   "none",
+		Image:  CheckedImage,
+		Health: &podman.HealthCheck{Test: []string{"NONE"}},
+	})
 	c.startNow(t, own)
 	c.startNow(t, none)
 	if got, err := c.e.Inspect(ctx, own); err != nil || len(got.Volumes) != 1 || got.VolumeAt["/cache"] != got.Volumes[0] {
@@ -513,13 +536,15 @@ func (c *contract) pulls(t *testing.T) {
 	if err != nil || !slices.Contains(image.Names, Image) {
 		t.Errorf("an image that is here: %+v, %v", image, err)
 	}
-	if _, err := c.e.Pull(ctx, Image, podman.PullOptions{Policy: podman.PullNever, Platform: "linux/riscv64"}, nil); !errors.Is(err, podman.ErrWrongPlatform) {
+	otherPlatform := podman.PullOptions{Policy: podman.PullNever, Platform: "linux/riscv64"}
+	if _, err := c.e.Pull(ctx, Image, otherPlatform, nil); !errors.Is(err, podman.ErrWrongPlatform) {
 		t.Errorf("an image for another machine: %v, want ErrWrongPlatform", err)
 	}
-	if _, err := c.e.Pull(ctx, "localhost/nothing:1", podman.PullOptions{Policy: podman.PullNever}, nil); !errors.Is(err, podman.ErrImageNotFound) {
+	neverPull := podman.PullOptions{Policy: podman.PullNever}
+	if _, err := c.e.Pull(ctx, "localhost/nothing:1", neverPull, nil); !errors.Is(err, podman.ErrImageNotFound) {
 		t.Errorf("never, and not here: %v, want ErrImageNotFound", err)
 	}
-	// Nobody listens there, on the real one's own lo and in the fake.
+	// Nothing listens there, either on the loopback of the real Podman or in the fake.
 	_, err = c.e.Pull(ctx, "127.0.0.1:9/nothing:1", podman.PullOptions{}, nil)
 	if !errors.Is(err, podman.ErrNoRegistry) {
 		t.Errorf("a registry that is not there: %v, want ErrNoRegistry", err)
@@ -556,7 +581,8 @@ func (c *contract) networks(t *testing.T) {
 	}
 	other := want
 	other.Internal = true
-	if _, err := c.e.EnsureNetwork(ctx, other); !errors.Is(err, podman.ErrConflict) || !strings.Contains(err.Error(), "internal") {
+	if _, err := c.e.EnsureNetwork(ctx, other); !errors.Is(err, podman.ErrConflict) ||
+		!strings.Contains(err.Error(), "internal") {
 		t.Errorf("a network of another shape: %v, want ErrConflict that says what differs", err)
 	}
 	all, err := c.e.Networks(ctx)
@@ -564,7 +590,10 @@ func (c *contract) networks(t *testing.T) {
 		!slices.ContainsFunc(all, func(n podman.Network) bool { return n.Name == "podman" }) {
 		t.Errorf("networks are %+v, %v", all, err)
 	}
-	id := c.create(t, podman.Spec{Name: "on", Networks: []podman.NetworkUse{{Name: "front", Aliases: []string{"db"}, IPv4: "10.99.7.9", MAC: "02:00:00:00:00:09"}}})
+	id := c.create(t, podman.Spec{
+		Name:     "on",
+		Networks: []podman.NetworkUse{{Name: "front", Aliases: []string{"db"}, IPv4: "10.99.7.9", MAC: "02:00:00:00:00:09"}},
+	})
 	c.startNow(t, id)
 	if err := c.e.RemoveNetwork(ctx, "front"); !errors.Is(err, podman.ErrInUse) {
 		t.Errorf("a network with a container: %v, want ErrInUse", err)
@@ -605,7 +634,8 @@ func (c *contract) volumes(t *testing.T) {
 		_, err := c.e.EnsureVolume(ctx, podman.Volume{Name: "crowded"})
 		return err
 	})
-	if _, err := c.e.EnsureVolume(ctx, podman.Volume{Name: "data", Options: map[string]string{"type": "tmpfs", "device": "tmpfs"}}); !errors.Is(err, podman.ErrConflict) {
+	inMemory := podman.Volume{Name: "data", Options: map[string]string{"type": "tmpfs", "device": "tmpfs"}}
+	if _, err := c.e.EnsureVolume(ctx, inMemory); !errors.Is(err, podman.ErrConflict) {
 		t.Errorf("a volume of another shape: %v, want ErrConflict", err)
 	}
 	id := c.create(t, podman.Spec{Name: "keeper", Mounts: []podman.Mount{

@@ -58,15 +58,17 @@ func (c *contract) logs(t *testing.T) {
 	}); err != nil || len(lines) != 1 || !strings.HasSuffix(lines[0].Text, "got terminated") {
 		t.Errorf("the last line of one that has ended: %+v, %v", lines, err)
 	}
-	if err := c.e.Logs(ctx, id, podman.LogOptions{Since: time.Now().Add(time.Hour)}, func(podman.LogLine) error { return enough }); err != nil {
+	future := podman.LogOptions{Since: time.Now().Add(time.Hour)}
+	if err := c.e.Logs(ctx, id, future, func(podman.LogLine) error { return enough }); err != nil {
 		t.Errorf("lines since tomorrow: %v", err)
 	}
-	if err := c.e.Logs(ctx, "nobody", podman.LogOptions{}, func(podman.LogLine) error { return nil }); !errors.Is(err, podman.ErrNotFound) {
+	discard := func(podman.LogLine) error { return nil }
+	if err := c.e.Logs(ctx, "nobody", podman.LogOptions{}, discard); !errors.Is(err, podman.ErrNotFound) {
 		t.Errorf("logs of nobody: %v, want ErrNotFound", err)
 	}
 	mute := c.create(t, podman.Spec{Name: "mute", LogDriver: "none"})
 	c.startNow(t, mute)
-	if err := c.e.Logs(ctx, mute, podman.LogOptions{}, func(podman.LogLine) error { return nil }); !errors.Is(err, podman.ErrNoLogs) {
+	if err := c.e.Logs(ctx, mute, podman.LogOptions{}, discard); !errors.Is(err, podman.ErrNoLogs) {
 		t.Errorf("logs with the driver none: %v, want ErrNoLogs", err)
 	}
 }
@@ -87,10 +89,14 @@ func (c *contract) logsEnd(t *testing.T) {
 func (c *contract) checks(t *testing.T) {
 	ctx := c.context(t)
 	test := []string{"CMD", "/app", "health"}
-	id := c.create(t, podman.Spec{Name: "patient", Health: &podman.HealthCheck{Test: test, Interval: time.Hour, Retries: 2}})
+	id := c.create(t, podman.Spec{
+		Name:   "patient",
+		Health: &podman.HealthCheck{Test: test, Interval: time.Hour, Retries: 2},
+	})
 	checker := podman.NewHealthChecker(podman.HealthOptions{Dir: t.TempDir(), Exec: c.e.Exec})
 	t.Cleanup(checker.Close)
-	if _, err := checker.Healthcheck(ctx, podman.Container{ID: id}, test, time.Minute); !errors.Is(err, podman.ErrNotRunning) {
+	target := podman.Container{ID: id}
+	if _, err := checker.Healthcheck(ctx, target, test, time.Minute); !errors.Is(err, podman.ErrNotRunning) {
 		t.Errorf("one that does not run: %v, want ErrNotRunning", err)
 	}
 	c.startNow(t, id)
@@ -119,10 +125,12 @@ func (c *contract) checks(t *testing.T) {
 		}
 		break
 	}
-	if _, err := checker.Healthcheck(ctx, podman.Container{ID: id}, []string{"NONE"}, time.Minute); !errors.Is(err, podman.ErrNoHealthCheck) {
+	disabled := []string{"NONE"}
+	if _, err := checker.Healthcheck(ctx, target, disabled, time.Minute); !errors.Is(err, podman.ErrNoHealthCheck) {
 		t.Errorf("one without a check: %v, want ErrNoHealthCheck", err)
 	}
-	if _, err := checker.Healthcheck(ctx, podman.Container{ID: "nobody"}, test, time.Minute); !errors.Is(err, podman.ErrNotFound) {
+	unknown := podman.Container{ID: "nobody"}
+	if _, err := checker.Healthcheck(ctx, unknown, test, time.Minute); !errors.Is(err, podman.ErrNotFound) {
 		t.Errorf("nobody: %v, want ErrNotFound", err)
 	}
 }
@@ -130,7 +138,8 @@ func (c *contract) checks(t *testing.T) {
 func (c *contract) execs(t *testing.T) {
 	ctx := c.context(t)
 	id := c.create(t, podman.Spec{Name: "shell", Env: map[string]string{"COLOUR": "red"}})
-	if _, err := c.e.Exec(ctx, id, podman.ExecOptions{Command: []string{"/app", "exit", "0"}}); !errors.Is(err, podman.ErrNotRunning) {
+	succeed := podman.ExecOptions{Command: []string{"/app", "exit", "0"}}
+	if _, err := c.e.Exec(ctx, id, succeed); !errors.Is(err, podman.ErrNotRunning) {
 		t.Errorf("in one that does not run: %v, want ErrNotRunning", err)
 	}
 	c.startNow(t, id)
@@ -150,17 +159,21 @@ func (c *contract) execs(t *testing.T) {
 	if got := run(podman.ExecOptions{Command: []string{"/app", "env", "COLOUR"}}, 0); got != "red\n" {
 		t.Errorf("the container's environment: %q", got)
 	}
-	if got := run(podman.ExecOptions{Command: []string{"/app", "env", "COLOUR"}, Env: map[string]string{"COLOUR": "a=b"}}, 0); got != "a=b\n" {
+	printEnv := podman.ExecOptions{Command: []string{"/app", "env", "COLOUR"}, Env: map[string]string{"COLOUR": "a=b"}}
+	if got := run(printEnv, 0); got != "a=b\n" {
 		t.Errorf("its own environment: %q", got)
 	}
 	text := strings.Repeat("to and fro\n", 20_000)
-	if got := run(podman.ExecOptions{Command: []string{"/app", "cat"}, Stdin: strings.NewReader(text)}, 0); got != text {
+	cat := podman.ExecOptions{Command: []string{"/app", "cat"}, Stdin: strings.NewReader(text)}
+	if got := run(cat, 0); got != text {
 		t.Errorf("of %d bytes %d came back", len(text), len(got))
 	}
 	// One that ends before it has read all: its own exit code counts.
-	run(podman.ExecOptions{Command: []string{"/app", "exit", "0"}, Stdin: strings.NewReader(strings.Repeat("unread\n", 1<<20))}, 0)
+	unread := strings.NewReader(strings.Repeat("unread\n", 1<<20))
+	run(podman.ExecOptions{Command: []string{"/app", "exit", "0"}, Stdin: unread}, 0)
 	run(podman.ExecOptions{Command: []string{"/nothing"}}, 127)
-	if _, err := c.e.Exec(ctx, "nobody", podman.ExecOptions{Command: []string{"x"}}); !errors.Is(err, podman.ErrNotFound) {
+	anyCommand := podman.ExecOptions{Command: []string{"x"}}
+	if _, err := c.e.Exec(ctx, "nobody", anyCommand); !errors.Is(err, podman.ErrNotFound) {
 		t.Errorf("in nobody: %v, want ErrNotFound", err)
 	}
 	if _, err := c.e.Exec(ctx, id, podman.ExecOptions{}); !errors.Is(err, podman.ErrBadSpec) {
@@ -192,17 +205,18 @@ func (x *expecting) wait(t *testing.T, seen chan struct{}, what string) {
 	t.Helper()
 	select {
 	case <-seen:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		x.mu.Lock()
 		defer x.mu.Unlock()
-		t.Fatalf("waited %s for %s, got %q", patience, what, x.all.String())
+		t.Fatalf("waited %s for %s, got %q", waitTimeout, what, x.all.String())
 	}
 }
 
 func (c *contract) terminal(t *testing.T) {
 	id := c.create(t, podman.Spec{Name: "shell"})
 	c.startNow(t, id)
-	first, second := make(chan struct{}), make(chan struct{})
+	first := make(chan struct{})
+	second := make(chan struct{})
 	out := &expecting{waits: map[string]chan struct{}{"size 80 24": first, "size 100 30": second}}
 	typed, keyboard := io.Pipe()
 	defer keyboard.Close()
@@ -210,7 +224,12 @@ func (c *contract) terminal(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() {
 		code, err := c.e.Exec(c.context(t), id, podman.ExecOptions{
-			Command: []string{"/app", "size"}, TTY: true, Stdin: typed, Stdout: out, Size: podman.Size{Columns: 80, Rows: 24}, Resize: sizes,
+			Command: []string{"/app", "size"},
+			TTY:     true,
+			Stdin:   typed,
+			Stdout:  out,
+			Size:    podman.Size{Columns: 80, Rows: 24},
+			Resize:  sizes,
 		})
 		if err == nil && code != 0 {
 			err = errors.New("the command failed")
@@ -228,8 +247,8 @@ func (c *contract) terminal(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(patience):
-		t.Fatalf("waited %s for the command to end", patience)
+	case <-time.After(waitTimeout):
+		t.Fatalf("waited %s for the command to end", waitTimeout)
 	}
 }
 
@@ -256,8 +275,8 @@ func (c *contract) execEnds(t *testing.T) {
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("a caller that has gone: %v, want context.Canceled", err)
 		}
-	case <-time.After(patience):
-		t.Fatalf("waited %s for Exec to return", patience)
+	case <-time.After(waitTimeout):
+		t.Fatalf("waited %s for Exec to return", waitTimeout)
 	}
 }
 

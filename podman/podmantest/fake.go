@@ -112,7 +112,8 @@ func (f *Fake) Start() error {
 	l.(*net.UnixListener).SetUnlinkOnClose(false)
 	server := &http.Server{Handler: f.routes(), ReadHeaderTimeout: 10 * time.Second}
 	served := make(chan struct{})
-	f.server, f.served = server, served
+	f.server = server
+	f.served = served
 	go func() {
 		defer close(served)
 		_ = server.Serve(l)
@@ -120,11 +121,12 @@ func (f *Fake) Start() error {
 	return nil
 }
 
-// Stop ends the service as a SIGKILL does: connections break, the socket's file stays and nobody
+// Stop ends the service as a SIGKILL does: connections break, the socket's file stays and nothing
 // listens on it. The containers live on.
 func (f *Fake) Stop() {
 	f.mu.Lock()
-	server, served := f.server, f.served
+	server := f.server
+	served := f.served
 	f.server = nil
 	f.news.Broadcast()
 	f.mu.Unlock()
@@ -263,18 +265,34 @@ const (
 
 // routes are the operations by what is asked for.
 var routes = map[string]string{
-	"GET /_ping": OpPing, "GET /info": OpInfo,
-	"GET /containers/json": OpList, "GET /containers/stats": OpStats, "POST /containers/create": OpCreate,
-	"GET /containers/{id}/json": OpInspect, "POST /containers/{id}/start": OpStart, "POST /containers/{id}/stop": OpStop,
-	"DELETE /containers/{id}": OpRemove, "GET /containers/{id}/logs": OpLogs,
-	"POST /containers/{id}/exec": OpExec,
-	"POST /exec/{id}/start":      OpExecStart, "GET /exec/{id}/json": OpExecState, "POST /exec/{id}/resize": OpExecResize,
-	"GET /images/json": OpImages, "GET /images/{name}/json": OpImage, "DELETE /images/{name}": OpRemoveImage,
-	"POST /images/{name}/tag": OpTag, "GET /images/{name}/get": OpSave, "POST /images/pull": OpPull,
-	"GET /networks/json": OpNetworks, "GET /networks/{name}/json": OpNetwork, "POST /networks/create": OpCreateNetwork,
-	"DELETE /networks/{name}": OpRemoveNetwork,
-	"GET /volumes/json":       OpVolumes, "GET /volumes/{name}/json": OpVolume, "POST /volumes/create": OpCreateVolume,
-	"DELETE /volumes/{name}": OpRemoveVolume,
+	"GET /_ping":                  OpPing,
+	"GET /info":                   OpInfo,
+	"GET /containers/json":        OpList,
+	"GET /containers/stats":       OpStats,
+	"POST /containers/create":     OpCreate,
+	"GET /containers/{id}/json":   OpInspect,
+	"POST /containers/{id}/start": OpStart,
+	"POST /containers/{id}/stop":  OpStop,
+	"DELETE /containers/{id}":     OpRemove,
+	"GET /containers/{id}/logs":   OpLogs,
+	"POST /containers/{id}/exec":  OpExec,
+	"POST /exec/{id}/start":       OpExecStart,
+	"GET /exec/{id}/json":         OpExecState,
+	"POST /exec/{id}/resize":      OpExecResize,
+	"GET /images/json":            OpImages,
+	"GET /images/{name}/json":     OpImage,
+	"DELETE /images/{name}":       OpRemoveImage,
+	"POST /images/{name}/tag":     OpTag,
+	"GET /images/{name}/get":      OpSave,
+	"POST /images/pull":           OpPull,
+	"GET /networks/json":          OpNetworks,
+	"GET /networks/{name}/json":   OpNetwork,
+	"POST /networks/create":       OpCreateNetwork,
+	"DELETE /networks/{name}":     OpRemoveNetwork,
+	"GET /volumes/json":           OpVolumes,
+	"GET /volumes/{name}/json":    OpVolume,
+	"POST /volumes/create":        OpCreateVolume,
+	"DELETE /volumes/{name}":      OpRemoveVolume,
 }
 
 var operations = slices.Sorted(maps.Values(routes))
@@ -283,7 +301,8 @@ func (f *Fake) routes() http.Handler {
 	mux := http.NewServeMux()
 	for route, op := range routes {
 		method, path, _ := strings.Cut(route, " ")
-		mux.HandleFunc(method+" /{version}/libpod"+path, func(w http.ResponseWriter, r *http.Request) { f.intercept(op, w, r) })
+		handler := func(w http.ResponseWriter, r *http.Request) { f.intercept(op, w, r) }
+		mux.HandleFunc(method+" /{version}/libpod"+path, handler)
 	}
 	return mux
 }
@@ -312,7 +331,8 @@ func (f *Fake) serve(op string, w http.ResponseWriter, r *http.Request) {
 			answer(w, body)
 			return
 		}
-		reject(w, http.StatusNotFound, fmt.Sprintf("no container with name or ID %q found: no such container", r.PathValue("id")))
+		message := fmt.Sprintf("no container with name or ID %q found: no such container", r.PathValue("id"))
+		reject(w, http.StatusNotFound, message)
 	case OpStats:
 		answer(w, f.wireStats())
 	case OpCreate:
@@ -381,8 +401,11 @@ var started = time.Now()
 
 func (f *Fake) wireInfo() any {
 	return map[string]any{
-		"host":  map[string]any{"arch": "amd64", "os": "linux", "networkBackend": "netavark"},
-		"store": map[string]any{"graphRoot": filepath.Join(filepath.Dir(f.socket), "storage"), "runRoot": "/run/containers/storage"},
+		"host": map[string]any{"arch": "amd64", "os": "linux", "networkBackend": "netavark"},
+		"store": map[string]any{
+			"graphRoot": filepath.Join(filepath.Dir(f.socket), "storage"),
+			"runRoot":   "/run/containers/storage",
+		},
 	}
 }
 
@@ -392,10 +415,21 @@ func (f *Fake) wireList() any {
 	rows := []any{}
 	for _, c := range f.sorted() {
 		row := map[string]any{
-			"Id": c.ID, "Names": []string{c.Name}, "Image": c.Image, "ImageID": c.ImageID, "State": string(c.State),
-			"Status": string(c.Health), "ExitCode": c.ExitCode, "Exited": c.State == podman.StateExited && !c.CutOff, "Pid": c.PID,
-			"StartedAt": c.StartedAt.Unix(), "ExitedAt": c.FinishedAt.Unix(), "Created": c.CreatedAt,
-			"Labels": c.Labels, "Ports": nil, "Command": []string{"serve"},
+			"Id":        c.ID,
+			"Names":     []string{c.Name},
+			"Image":     c.Image,
+			"ImageID":   c.ImageID,
+			"State":     string(c.State),
+			"Status":    string(c.Health),
+			"ExitCode":  c.ExitCode,
+			"Exited":    c.State == podman.StateExited && !c.CutOff,
+			"Pid":       c.PID,
+			"StartedAt": c.StartedAt.Unix(),
+			"ExitedAt":  c.FinishedAt.Unix(),
+			"Created":   c.CreatedAt,
+			"Labels":    c.Labels,
+			"Ports":     nil,
+			"Command":   []string{"serve"},
 		}
 		if !f.old() {
 			row["Restarts"] = c.Restarts
@@ -469,7 +503,11 @@ func (f *Fake) wireInspect(id string) any {
 	return map[string]any{
 		"Id": c.ID, "Name": c.Name, "Created": c.CreatedAt, "Image": c.ImageID, "ImageName": c.Image,
 		"RestartCount": c.Restarts, "State": state, "Mounts": mounts,
-		"Config":          map[string]any{"Labels": c.Labels, "Entrypoint": entrypoint, "StopTimeout": int(c.StopTimeout.Seconds())},
+		"Config": map[string]any{
+			"Labels":      c.Labels,
+			"Entrypoint":  entrypoint,
+			"StopTimeout": int(c.StopTimeout.Seconds()),
+		},
 		"NetworkSettings": map[string]any{"Ports": ports},
 	}
 }
@@ -480,12 +518,20 @@ func (f *Fake) wireStats() any {
 	rows := []any{}
 	now := time.Now()
 	for _, c := range f.sorted() {
-		row := map[string]any{"ContainerID": c.ID, "Name": c.Name, "CPUNano": 0, "SystemNano": 0, "MemUsage": 0, "MemLimit": 0}
+		row := map[string]any{
+			"ContainerID": c.ID,
+			"Name":        c.Name,
+			"CPUNano":     0,
+			"SystemNano":  0,
+			"MemUsage":    0,
+			"MemLimit":    0,
+		}
 		if c.State == podman.StateRunning {
 			u := f.usage[c.ID]
 			row["CPUNano"] = uint64(u.CPUPercent / 100 * float64(now.Sub(started)))
 			row["SystemNano"] = now.UnixNano()
-			row["MemUsage"], row["MemLimit"] = u.MemoryBytes, u.MemoryLimit
+			row["MemUsage"] = u.MemoryBytes
+			row["MemLimit"] = u.MemoryLimit
 		} else if !f.old() {
 			continue
 		}

@@ -31,8 +31,14 @@ func (f *Fake) Run(t testing.TB, s Spec) string {
 	}
 	f.serial++
 	c := &podman.Container{
-		ID: fmt.Sprintf("%064x", f.serial), Name: s.Name, Image: Image, ImageID: fmt.Sprintf("%064x", 0xa), State: podman.StateCreated,
-		Labels: s.Labels, Ports: s.Ports, CreatedAt: time.Now(),
+		ID:        fmt.Sprintf("%064x", f.serial),
+		Name:      s.Name,
+		Image:     Image,
+		ImageID:   fmt.Sprintf("%064x", 0xa),
+		State:     podman.StateCreated,
+		Labels:    s.Labels,
+		Ports:     s.Ports,
+		CreatedAt: time.Now(),
 	}
 	if s.Health {
 		c.Health = podman.HealthStarting
@@ -208,8 +214,10 @@ func (f *Fake) serveCreate(w http.ResponseWriter, r *http.Request) {
 	case image == nil:
 		reject(w, http.StatusNotFound, "no such image: "+m.Image+": image not known")
 	case f.find(m.Name) != nil:
-		reject(w, http.StatusInternalServerError, fmt.Sprintf("creating container storage: the container name %q is already in use by %s. "+
-			"You have to remove that container to be able to reuse that name: that name is already in use", m.Name, f.find(m.Name).ID))
+		reject(w, http.StatusInternalServerError,
+			fmt.Sprintf("creating container storage: the container name %q is already in use by %s. "+
+				"You have to remove that container to be able to reuse that name: that name is already in use",
+				m.Name, f.find(m.Name).ID))
 	case missing != "":
 		reject(w, http.StatusInternalServerError, missing)
 	default:
@@ -274,7 +282,8 @@ func (f *Fake) make(m *making, image *podman.Image) *podman.Container {
 		c.Volumes = append(c.Volumes, v.Name)
 		c.VolumeAt[v.Dest] = v.Name
 	}
-	f.containers[c.ID], f.made[c.ID] = c, m
+	f.containers[c.ID] = c
+	f.made[c.ID] = m
 	f.usage[c.ID] = podman.Usage{ID: c.ID, MemoryBytes: 1 << 20, MemoryLimit: 1 << 30, CPUPercent: 1}
 	f.wrote()
 	return c
@@ -297,7 +306,8 @@ func (f *Fake) serveAct(op string, w http.ResponseWriter, r *http.Request) {
 	defer f.mu.Unlock()
 	c := f.find(r.PathValue("id"))
 	if c == nil {
-		reject(w, http.StatusNotFound, fmt.Sprintf("no container with name or ID %q found: no such container", r.PathValue("id")))
+		message := fmt.Sprintf("no container with name or ID %q found: no such container", r.PathValue("id"))
+		reject(w, http.StatusNotFound, message)
 		return
 	}
 	running := c.State == podman.StateRunning
@@ -337,7 +347,9 @@ func (f *Fake) serveStart(w http.ResponseWriter, c *podman.Container) {
 		for _, p := range other.Ports {
 			for _, mine := range c.Ports {
 				if other.State == podman.StateRunning && p.HostPort == mine.HostPort && p.Protocol == mine.Protocol {
-					reject(w, http.StatusInternalServerError, fmt.Sprintf("cannot listen on the TCP port: listen tcp4 :%d: bind: address already in use", p.HostPort))
+					message := fmt.Sprintf("cannot listen on the TCP port: listen tcp4 :%d: bind: "+
+						"address already in use", p.HostPort)
+					reject(w, http.StatusInternalServerError, message)
 					return
 				}
 			}
@@ -354,7 +366,7 @@ func (f *Fake) serveStart(w http.ResponseWriter, c *podman.Container) {
 	case "say":
 		f.speak(c.ID, m)
 	}
-	f.hear(c.ID, "stdout", "ready\n")
+	f.appendLog(c.ID, "stdout", "ready\n")
 	if m.checked() {
 		c.Health = podman.HealthStarting
 	}
@@ -372,7 +384,7 @@ func (f *Fake) stop(c *podman.Container, timeout string) {
 	} else if seconds, err := strconv.Atoi(timeout); err == nil && seconds == 0 {
 		code = 137
 	}
-	f.hear(c.ID, "stdout", "got terminated\n")
+	f.appendLog(c.ID, "stdout", "got terminated\n")
 	f.end(c, code)
 }
 
@@ -398,12 +410,12 @@ func (f *Fake) Say(id, stream, text string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if c := f.find(id); c != nil {
-		f.hear(c.ID, stream, text)
+		f.appendLog(c.ID, stream, text)
 	}
 }
 
-// hear keeps what a container writes, in records as conmon does. Call with f.mu held.
-func (f *Fake) hear(id, stream, text string) {
+// appendLog stores the output of a container in records, as conmon does. Call with f.mu held.
+func (f *Fake) appendLog(id, stream, text string) {
 	const record = 8 << 10
 	m := f.made[id]
 	for m != nil && text != "" {
@@ -417,10 +429,10 @@ func (f *Fake) hear(id, stream, text string) {
 // speak is what the program does when it is told to say something. Call with f.mu held.
 func (f *Fake) speak(id string, m *making) {
 	text := strings.Join(m.Command[1:], " ")
-	f.hear(id, "stdout", "out "+text+"\n")
-	f.hear(id, "stderr", "err "+text+"\n")
-	f.hear(id, "stdout", strings.Repeat("x", 100_000)+"\n")
-	f.hear(id, "stdout", "no end: ")
+	f.appendLog(id, "stdout", "out "+text+"\n")
+	f.appendLog(id, "stderr", "err "+text+"\n")
+	f.appendLog(id, "stdout", strings.Repeat("x", 100_000)+"\n")
+	f.appendLog(id, "stdout", "no end: ")
 }
 
 // wakeWith wakes who waits for news when the request's caller has gone.
@@ -445,12 +457,14 @@ func (f *Fake) serveLogs(w http.ResponseWriter, r *http.Request) {
 	defer f.mu.Unlock()
 	c := f.find(r.PathValue("id"))
 	if c == nil {
-		reject(w, http.StatusNotFound, fmt.Sprintf("no container with name or ID %q found: no such container", r.PathValue("id")))
+		message := fmt.Sprintf("no container with name or ID %q found: no such container", r.PathValue("id"))
+		reject(w, http.StatusNotFound, message)
 		return
 	}
 	m := cmp.Or(f.made[c.ID], &making{})
 	if m.Log.Driver == "none" {
-		reject(w, http.StatusInternalServerError, "this container is using the 'none' log driver, cannot read logs: this container is not logging output")
+		reject(w, http.StatusInternalServerError, "this container is using the 'none' log driver, cannot read logs: "+
+			"this container is not logging output")
 		return
 	}
 	ctx := r.Context()
@@ -492,7 +506,8 @@ func (f *Fake) serveLogs(w http.ResponseWriter, r *http.Request) {
 func (f *Fake) verdict(c *podman.Container) podman.Health {
 	m := cmp.Or(f.made[c.ID], &making{})
 	if !f.sick[c.ID] {
-		m.streak, m.output = 0, "feeling well\n"
+		m.streak = 0
+		m.output = "feeling well\n"
 		return podman.HealthHealthy
 	}
 	m.streak++
@@ -532,7 +547,8 @@ func (f *Fake) serveExec(op string, w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		if c.State != podman.StateRunning {
-			reject(w, http.StatusInternalServerError, "can only create exec sessions on running containers: container state improper")
+			reject(w, http.StatusInternalServerError,
+				"can only create exec sessions on running containers: container state improper")
 			return
 		}
 		x = &running{container: c.ID, sizes: make(chan podman.Size, 8)}
@@ -546,7 +562,13 @@ func (f *Fake) serveExec(op string, w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusCreated)
 		answer(w, map[string]any{"Id": session})
 	case OpExecState:
-		answer(w, map[string]any{"ID": id, "Running": x.active, "ExitCode": x.code, "Pid": 0, "ContainerID": x.container})
+		answer(w, map[string]any{
+			"ID":          id,
+			"Running":     x.active,
+			"ExitCode":    x.code,
+			"Pid":         0,
+			"ContainerID": x.container,
+		})
 	case OpExecResize:
 		q := r.URL.Query()
 		columns, _ := strconv.Atoi(q.Get("w"))
@@ -583,7 +605,9 @@ func (f *Fake) serveExecStart(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer conn.Close()
-	fmt.Fprint(conn, "HTTP/1.1 101 UPGRADED\r\nContent-Type: application/vnd.docker.raw-stream\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
+	fmt.Fprint(conn, "HTTP/1.1 101 UPGRADED\r\n"+
+		"Content-Type: application/vnd.docker.raw-stream\r\n"+
+		"Connection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
 	x.sizes <- podman.Size{Columns: how.W, Rows: how.H}
 	stdout := &framer{to: conn, raw: x.Tty}
 	code, isCheck := f.runCheck(x, buffer.Reader, stdout)
@@ -592,10 +616,12 @@ func (f *Fake) serveExecStart(w http.ResponseWriter, r *http.Request) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	x.active, x.code = false, code
+	x.active = false
+	x.code = code
 }
 
-// runCheck does what the health check of the container does, if that is the command. One that hangs ends with its caller.
+// runCheck does what the health check of the container does, if that is the command. One that hangs ends
+// with its caller.
 func (f *Fake) runCheck(x *running, stdin io.Reader, stdout io.Writer) (code int, isCheck bool) {
 	f.mu.Lock()
 	m := f.made[x.container]

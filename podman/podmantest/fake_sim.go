@@ -8,7 +8,8 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// Intercept passes each request to around, which either calls serve or answers itself. Only then can volumes be removed.
+// Intercept passes each request to around, which either calls serve or answers itself. Only then can
+// volumes be removed.
 func (f *Fake) Intercept(around func(op string, w http.ResponseWriter, r *http.Request, serve func())) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

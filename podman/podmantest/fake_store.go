@@ -31,16 +31,31 @@ type store struct {
 
 func newStore() store {
 	s := store{
-		images: map[string]*podman.Image{}, registry: map[string]podman.Image{}, refusals: map[string]string{},
-		networks: map[string]types.Network{"podman": {Name: "podman", Driver: "bridge", NetworkInterface: "podman0"}}, volumes: map[string]map[string]any{},
+		images:   map[string]*podman.Image{},
+		registry: map[string]podman.Image{},
+		refusals: map[string]string{},
+		networks: map[string]types.Network{"podman": {Name: "podman", Driver: "bridge", NetworkInterface: "podman0"}},
+		volumes:  map[string]map[string]any{},
 	}
 	id := fmt.Sprintf("%064x", 0xa)
-	s.images[id] = &podman.Image{ID: id, Names: []string{Image}, Size: 1 << 20, OS: "linux", Architecture: "amd64", CreatedAt: started}
+	s.images[id] = &podman.Image{
+		ID:           id,
+		Names:        []string{Image},
+		Size:         1 << 20,
+		OS:           "linux",
+		Architecture: "amd64",
+		CreatedAt:    started,
+	}
 	checked := fmt.Sprintf("%064x", 0xb)
 	s.images[checked] = &podman.Image{
-		ID: checked, Names: []string{CheckedImage}, Size: 1 << 20, OS: "linux", Architecture: "amd64", CreatedAt: started,
-		HealthCheck: &podman.HealthCheck{Test: []string{"CMD", "/app", "health"}, Interval: time.Hour, Retries: 1},
-		Volumes:     []string{"/cache"},
+		ID:           checked,
+		Names:        []string{CheckedImage},
+		Size:         1 << 20,
+		OS:           "linux",
+		Architecture: "amd64",
+		CreatedAt:    started,
+		HealthCheck:  &podman.HealthCheck{Test: []string{"CMD", "/app", "health"}, Interval: time.Hour, Retries: 1},
+		Volumes:      []string{"/cache"},
 	}
 	return s
 }
@@ -95,7 +110,9 @@ func (f *Fake) RefusePull(name, text string) {
 // findImage is by id, its beginning, or name. Call with f.mu held.
 func (f *Fake) findImage(ref string) *podman.Image {
 	for _, i := range f.images {
-		if slices.Contains(i.Names, ref) || slices.Contains(i.Names, ref+":latest") || len(ref) >= 12 && strings.HasPrefix(i.ID, bareID(ref)) {
+		if slices.Contains(i.Names, ref) ||
+			slices.Contains(i.Names, ref+":latest") ||
+			len(ref) >= 12 && strings.HasPrefix(i.ID, bareID(ref)) {
 			return i
 		}
 	}
@@ -137,7 +154,11 @@ func (f *Fake) serveImage(w http.ResponseWriter, ref string) {
 	}
 	if h := i.HealthCheck; h != nil {
 		body["Healthcheck"] = map[string]any{
-			"Test": h.Test, "Interval": h.Interval, "Timeout": h.Timeout, "StartPeriod": h.StartPeriod, "Retries": h.Retries,
+			"Test":        h.Test,
+			"Interval":    h.Interval,
+			"Timeout":     h.Timeout,
+			"StartPeriod": h.StartPeriod,
+			"Retries":     h.Retries,
 		}
 	}
 	answer(w, body)
@@ -161,7 +182,8 @@ func (f *Fake) serveImages(w http.ResponseWriter) {
 			"Labels": i.Labels, "Digest": digest(i),
 		}
 		if !f.old() {
-			row["Arch"], row["Os"] = i.Architecture, i.OS
+			row["Arch"] = i.Architecture
+			row["Os"] = i.OS
 		}
 		rows = append(rows, row)
 	}
@@ -216,7 +238,9 @@ func (f *Fake) servePull(w http.ResponseWriter, r *http.Request) {
 	case refused:
 		fail(text)
 	case !published && strings.HasPrefix(ref, "127.0.0.1:"):
-		fail(fmt.Sprintf("initializing source docker://%s: pinging container registry: dial tcp: connect: connection refused", ref))
+		message := fmt.Sprintf("initializing source docker://%s: pinging container registry: dial tcp: connect: "+
+			"connection refused", ref)
+		fail(message)
 	case !published:
 		fail(fmt.Sprintf("initializing source docker://%s: reading manifest: manifest unknown", ref))
 	default:
@@ -310,7 +334,8 @@ func (f *Fake) serveVolumes(op string, w http.ResponseWriter, r *http.Request) {
 func (f *Fake) serveRemoveVolume(w http.ResponseWriter, name string) {
 	for _, c := range f.containers {
 		if slices.Contains(c.Volumes, name) {
-			reject(w, http.StatusConflict, "volume "+name+" is being used by the following container(s): "+c.ID+": volume is being used")
+			message := "volume " + name + " is being used by the following container(s): " + c.ID + ": volume is being used"
+			reject(w, http.StatusConflict, message)
 			return
 		}
 	}

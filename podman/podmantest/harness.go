@@ -59,7 +59,7 @@ type ServiceAct string
 const (
 	ServiceKill   ServiceAct = "kill"   // SIGKILL
 	ServiceStart  ServiceAct = "start"  // it is there again when Service returns
-	ServiceFreeze ServiceAct = "freeze" // SIGSTOP: the socket accepts, nobody answers
+	ServiceFreeze ServiceAct = "freeze" // SIGSTOP: the socket accepts connections, but gets no response
 	ServiceThaw   ServiceAct = "thaw"   // SIGCONT
 )
 
@@ -72,8 +72,8 @@ const (
 	CheckedImage = "localhost/checked:1"
 )
 
-// patience is how long a test waits for what must come. It says nothing about speed.
-const patience = 20 * time.Second
+// waitTimeout limits the wait for an expected event. It is not a performance requirement.
+const waitTimeout = 20 * time.Second
 
 // Watching collects what Engine.Watch delivers, for tests that wait for a picture.
 type Watching struct {
@@ -133,7 +133,7 @@ func (w *Watching) After(t testing.TB, n int, what string, ok func(podman.Snapsh
 
 func (w *Watching) since(t testing.TB, n int, what string, ok func(podman.Snapshot) bool) (podman.Snapshot, time.Time) {
 	t.Helper()
-	deadline := time.NewTimer(patience)
+	deadline := time.NewTimer(waitTimeout)
 	defer deadline.Stop()
 	for {
 		w.mu.Lock()
@@ -147,7 +147,7 @@ func (w *Watching) since(t testing.TB, n int, what string, ok func(podman.Snapsh
 		select {
 		case <-w.fresh:
 		case <-deadline.C:
-			t.Fatalf("waited %s for %s; %s", patience, what, w.describe())
+			t.Fatalf("waited %s for %s; %s", waitTimeout, what, w.describe())
 		}
 	}
 }
@@ -159,7 +159,8 @@ func (w *Watching) describe() string {
 		return "no snapshot came"
 	}
 	s := w.all[len(w.all)-1]
-	return fmt.Sprintf("%d snapshots came, the last: up %v, error %v, containers %+v", len(w.all), s.Up, s.Err, s.Containers)
+	return fmt.Sprintf("%d snapshots came, the last: up %v, error %v, containers %+v",
+		len(w.all), s.Up, s.Err, s.Containers)
 }
 
 // Find gives the container with the given id in s.
@@ -188,14 +189,14 @@ func In(id string, state podman.State) func(podman.Snapshot) bool {
 // Eventually waits until ok is true; what completes the sentence "waited for …".
 func Eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(waitTimeout)
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for !ok() {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			t.Fatalf("waited %s for %s", patience, what)
+			t.Fatalf("waited %s for %s", waitTimeout, what)
 		}
 	}
 }

@@ -67,7 +67,8 @@ func NewReal(t testing.TB, root string) *Real {
 	}
 	for _, tool := range tools {
 		if _, err := exec.LookPath(tool); err != nil {
-			t.Fatalf("a real Podman needs %s: %v; try: apt-get install -y --no-install-recommends podman crun netavark aardvark-dns catatonit iproute2 util-linux", tool, err)
+			t.Fatalf("a real Podman needs %s: %v; "+
+				"try: apt-get install -y --no-install-recommends podman crun netavark aardvark-dns catatonit iproute2 util-linux", tool, err)
 		}
 	}
 	dir, err := os.MkdirTemp("", "realpod")
@@ -100,11 +101,13 @@ func (r *Real) furnish(t testing.TB) {
 		"storage/.keep": "",
 	} {
 		path = filepath.Join(r.dir, path)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(content), 0o644)); err != nil {
+		err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(content), 0o644))
+		if err != nil {
 			t.Fatalf("furnish the real Podman: %v", err)
 		}
 	}
-	build := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-ldflags", "-s -w", "-o", filepath.Join(r.dir, "img/app"), "main.go")
+	build := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-ldflags", "-s -w",
+		"-o", filepath.Join(r.dir, "img/app"), "main.go")
 	build.Dir = filepath.Join(r.dir, "app")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off")
 	if out, err := build.CombinedOutput(); err != nil {
@@ -116,7 +119,8 @@ func (r *Real) furnish(t testing.TB) {
 func (r *Real) boot(t testing.TB) {
 	t.Helper()
 	var complaints bytes.Buffer
-	host := exec.Command("unshare", "--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child", "--propagation", "private",
+	host := exec.Command("unshare", "--net", "--mount", "--uts", "--ipc", "--pid",
+		"--fork", "--kill-child", "--propagation", "private",
 		"sh", filepath.Join(r.dir, "host.sh"), r.dir, r.root)
 	host.Stderr = &complaints
 	leash, err := host.StdinPipe()
@@ -189,7 +193,8 @@ func (r *Real) inside(t testing.TB, args ...string) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), commandLimit)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "nsenter", append([]string{"-t", strconv.Itoa(r.init), "-m", "-u", "-i", "-n", "-p", "--"}, args...)...)
+	enter := []string{"-t", strconv.Itoa(r.init), "-m", "-u", "-i", "-n", "-p", "--"}
+	cmd := exec.CommandContext(ctx, "nsenter", append(enter, args...)...)
 	cmd.Env = []string{
 		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root",
 		"PODMAN_IGNORE_CGROUPSV1_WARNING=1", "DISABLE_HC_SYSTEMD=true",
@@ -253,7 +258,8 @@ func (r *Real) Act(t testing.TB, a Act, id, name string) {
 	case Check:
 		// It ends with 1 when the container is unhealthy, which is no failure here.
 		var exit *exec.ExitError
-		if out, err := r.inside(t, "podman", "healthcheck", "run", id); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 1) {
+		if out, err := r.inside(t, "podman", "healthcheck", "run", id); err != nil &&
+			(!errors.As(err, &exit) || exit.ExitCode() != 1) {
 			t.Fatalf("%v %s", err, out)
 		}
 	case Crash:
