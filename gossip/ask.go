@@ -244,7 +244,8 @@ const payloadMark = 'W'
 // authenticate it. Tell returns [ErrUnreachable] if the member is not alive.
 func (m *Mesh) Tell(ctx context.Context, id string, payload []byte) error {
 	if len(payload) > MaxWord {
-		return fmt.Errorf("send to %s: %w message size %d: the limit is %d bytes", id, ErrInvalid, len(payload), MaxWord)
+		return fmt.Errorf("send to %s: %w message size %d: the limit is %d bytes",
+			id, ErrInvalid, len(payload), MaxWord)
 	}
 	to, lives := m.view.member(id)
 	if !lives {

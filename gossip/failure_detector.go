@@ -43,17 +43,18 @@ type failureDetector struct {
 // subject is a node that this node watches, either because the ring assigns it or because it sends beats here. The two
 // can differ until the views converge.
 type subject struct {
-	limit  time.Duration      // silence timeout
-	due    time.Time          // when to start pinging
-	mine   bool               // assigned by this node's ring
-	deaf   bool               // the last beat had the deaf flag
-	report bool               // report it as deaf at the next check, even after a normal beat, since packets can be reordered
+	limit time.Duration // silence timeout
+	due   time.Time     // when to start pinging
+	mine  bool          // assigned by this node's ring
+	deaf  bool          // the last beat had the deaf flag
+	// report marks it as deaf at the next check, even after a normal beat, since packets can be reordered.
+	report bool
 	stop   context.CancelFunc // cancels the ping in progress; nil if there is none
 	views  difference
 }
 
-// heard restarts the silence timeout. Its last third is reserved for pings.
-func (s *subject) heard() {
+// resetSilence restarts the silence timeout. Its last third is reserved for pings.
+func (s *subject) resetSilence() {
 	s.due = time.Now().Add(s.limit - s.limit/3)
 	s.deaf = false
 	s.end()
@@ -115,7 +116,7 @@ func (w *failureDetector) turn() {
 		s := w.subjects[o.ID]
 		if s == nil {
 			s = &subject{limit: w.limit(o.Meta.Profile.tuning().silence)}
-			s.heard()
+			s.resetSilence()
 			w.subjects[o.ID] = s
 		}
 		s.mine = true
@@ -133,9 +134,9 @@ func (w *failureDetector) limit(theirs time.Duration) time.Duration {
 	return max(theirs, w.m.tune.silence)
 }
 
-// heard handles an incoming beat. If this node's own beat is nearly due, heard returns it to be sent now. This
+// handleBeat handles an incoming beat. If this node's own beat is nearly due, it is returned to be sent now. This
 // synchronizes the beats of all nodes, so that each node wakes up once per interval. Wakeups cost more than packets.
-func (w *failureDetector) heard(r *running, b beat, from netip.AddrPort) outgoing {
+func (w *failureDetector) handleBeat(r *running, b beat, from netip.AddrPort) outgoing {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := w.subjects[b.id]
@@ -149,9 +150,10 @@ func (w *failureDetector) heard(r *running, b beat, from netip.AddrPort) outgoin
 	s.limit = w.limit(b.limit)
 	switch {
 	case !b.deaf || w.stalled(s.limit): // a local stall explains why the sender received nothing
-		s.heard()
+		s.resetSilence()
 	case !s.deaf:
-		s.deaf, s.report = true, true
+		s.deaf = true
+		s.report = true
 		wake(w.wake)
 	}
 	if s.views.due(w.view, b.view, w.m.tune.beat) {
@@ -291,7 +293,9 @@ func (w *failureDetector) checkConnectivity(ctx context.Context, r *running, id 
 }
 
 // recordAnswer handles the result of pinging a subject.
-func (w *failureDetector) recordAnswer(ctx context.Context, r *running, o Member, s *subject, began time.Time, err error) {
+func (w *failureDetector) recordAnswer(
+	ctx context.Context, r *running, o Member, s *subject, began time.Time, err error,
+) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.subjects[o.ID] != s || s.stop == nil || errors.Is(err, context.Canceled) {
@@ -301,7 +305,7 @@ func (w *failureDetector) recordAnswer(ctx context.Context, r *running, o Member
 	deaf := !r.wire.heardSince(began)
 	switch {
 	case err == nil:
-		s.heard()
+		s.resetSilence()
 		w.m.reached(o.ID)
 	case !errors.Is(err, ErrUnreachable):
 		s.due = time.Now().Add(s.limit / 3) // inconclusive: this node was stalled or has no route
@@ -482,7 +486,8 @@ func (d *difference) due(mine, theirs uint64, beats time.Duration) bool {
 	if stillSpreading || tooSoon || alreadyExchanged {
 		return false
 	}
-	d.views, d.at = views, now
+	d.views = views
+	d.at = now
 	return true
 }
 

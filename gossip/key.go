@@ -105,7 +105,8 @@ func ParseKeyring(text []byte) (Keyring, error) {
 		}
 		raw, err := base64.StdEncoding.Strict().DecodeString(string(line))
 		if err != nil || len(raw) != KeySize {
-			return Keyring{}, fmt.Errorf("parse keyring: line %d: %w: must be %d bytes in base64", n, ErrInvalid, KeySize)
+			return Keyring{}, fmt.Errorf("parse keyring: line %d: %w: must be %d bytes in base64",
+				n, ErrInvalid, KeySize)
 		}
 		keys = append(keys, Key(raw))
 	}

@@ -76,7 +76,7 @@ func (m *Mesh) linked(id string, works bool) {
 // reached records a direct reply from a member.
 func (m *Mesh) reached(id string) {
 	m.view.reached(id)
-	m.observer.heard(id)
+	m.observer.clearSilent(id)
 	m.linked(id, true)
 }
 

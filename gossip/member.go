@@ -174,7 +174,8 @@ func (m Meta) check() error {
 // links, sorted.
 func decodeMeta(b []byte) (Meta, []string, error) {
 	if len(b) > MaxMeta {
-		return Meta{}, nil, fmt.Errorf("decode gossip meta: %w size %d: the limit is %d bytes", ErrInvalid, len(b), MaxMeta)
+		return Meta{}, nil, fmt.Errorf("decode gossip meta: %w size %d: the limit is %d bytes",
+			ErrInvalid, len(b), MaxMeta)
 	}
 	var w wireMeta
 	if err := json.Unmarshal(b, &w); err != nil {

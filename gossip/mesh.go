@@ -108,7 +108,8 @@ func New(o Options) (*Mesh, error) {
 		keyring:     o.Keyring, meta: o.Meta, rawMeta: raw,
 		claims: map[netip.AddrPort]time.Time{},
 	}
-	m.detector, m.observer = newFailureDetector(m), newObserver(m)
+	m.detector = newFailureDetector(m)
+	m.observer = newObserver(m)
 	m.view.stalled = m.detector.recentlyStalled
 	return m, m.SetPeers(o.Peers)
 }
@@ -152,13 +153,15 @@ func (m *Mesh) Meta() Meta {
 func (m *Mesh) SetMeta(meta Meta) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	meta.Instance, meta.Profile = m.meta.Instance, m.meta.Profile
+	meta.Instance = m.meta.Instance
+	meta.Profile = m.meta.Profile
 	raw, err := meta.encode(m.links.all())
 	if err != nil {
 		return fmt.Errorf("set gossip meta: %w", err)
 	}
 	if meta != m.meta {
-		m.meta, m.rawMeta = meta, raw
+		m.meta = meta
+		m.rawMeta = raw
 		wake(m.metaChanged)
 		wake(m.view.turned)
 	}
@@ -261,7 +264,10 @@ func (m *Mesh) start() (*running, error) {
 	c.AdvertisePort = int(wire.advertise.Port())
 	r.log = newLibraryLog(m.opts.Logger)
 	c.Logger = r.log
-	c.Delegate, c.Events, c.Conflict, c.Ping = d, d, d, d
+	c.Delegate = d
+	c.Events = d
+	c.Conflict = d
+	c.Ping = d
 	if r.list, err = memberlist.Create(c); err != nil {
 		return nil, errors.Join(err, wire.Shutdown())
 	}
@@ -320,8 +326,8 @@ func (m *Mesh) stop(r *running) {
 	r.wg.Wait()
 }
 
-// announceLeave notifies all live members that this instance is leaving. In memberlist's callbacks, its own leave message
-// is indistinguishable from a failure.
+// announceLeave notifies all live members that this instance is leaving. In memberlist's callbacks, its own leave
+// message is indistinguishable from a failure.
 func (m *Mesh) announceLeave(r *running) {
 	note := encodeNote([]farewell{{m.opts.ID, m.Meta().Instance}})
 	alive := m.view.some(func(e *entry) bool { return e.State == Alive })
@@ -363,7 +369,8 @@ func (m *Mesh) Stats() Stats {
 	}
 	if r := m.run.Load(); r != nil {
 		s.Health = r.list.GetHealthScore()
-		s.BytesIn, s.BytesOut = r.wire.bytesIn.Load(), r.wire.bytesOut.Load()
+		s.BytesIn = r.wire.bytesIn.Load()
+		s.BytesOut = r.wire.bytesOut.Load()
 	}
 	return s
 }

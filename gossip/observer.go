@@ -34,7 +34,8 @@ func newObserver(m *Mesh) *observer {
 // and may include this node. If an observer itself goes silent, all nodes are notified.
 func (m *Mesh) SetObservers(ids []string) error {
 	if len(ids) > MaxObservers {
-		return fmt.Errorf("set gossip observers: %w number of nodes (%d): the limit is %d", ErrInvalid, len(ids), MaxObservers)
+		return fmt.Errorf("set gossip observers: %w number of nodes (%d): the limit is %d",
+			ErrInvalid, len(ids), MaxObservers)
 	}
 	for _, id := range ids {
 		if err := checkID(id); err != nil {
@@ -123,8 +124,8 @@ func (o *observer) isSilent(id string) bool {
 	return reported && time.Now().Before(until)
 }
 
-// heard clears a node's silent mark.
-func (o *observer) heard(id string) {
+// clearSilent clears a node's silent mark.
+func (o *observer) clearSilent(id string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	delete(o.silent, id)

@@ -16,7 +16,8 @@ var (
 	ErrRefused = errors.New("connection refused on the gossip port: the process is not running")
 	// ErrUnreachable means that the node replied neither to this node nor to any indirect probe.
 	ErrUnreachable = errors.New("no response")
-	// ErrHostUp accompanies [ErrUnreachable] if the node's kernel has accepted a connection, so it has power and a link.
+	// ErrHostUp accompanies [ErrUnreachable] if the node's kernel has accepted a connection, so it has
+	// power and a link.
 	ErrHostUp = errors.New("TCP connects: the process is frozen, has a different ID or key, or UDP is blocked")
 	// ErrDegraded means that the node replies to other nodes but not to this one. See [DegradedError].
 	ErrDegraded = errors.New("reachable only from other nodes")

@@ -382,8 +382,8 @@ func (m *Mesh) handleDatagram(content []byte, from netip.AddrPort) {
 	defer r.end()
 	if content[0] == beatMark {
 		if b, ok := decodeBeat(content); ok && b.id != m.opts.ID {
-			m.detector.heard(r, b, from).send(r)
-			m.observer.heard(b.id)
+			m.detector.handleBeat(r, b, from).send(r)
+			m.observer.clearSilent(b.id)
 		}
 		return
 	}

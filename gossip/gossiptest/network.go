@@ -23,7 +23,7 @@ type Network struct {
 	delay   time.Duration
 	jitter  time.Duration
 	loss    float64
-	changed chan struct{} // closed and replaced at every change, for whoever waits for a link or a thaw
+	changed chan struct{} // closed and replaced at every change, to wake calls that wait for a link or a thaw
 }
 
 // New makes a network without hosts. The seed decides which packets are lost; goroutines still run as they like.
@@ -65,7 +65,8 @@ func (n *Network) Unplug(h *Host) {
 	n.change(func() {
 		h.unplugged = true
 		for _, o := range n.hosts {
-			n.cuts[[2]*Host{h, o}], n.cuts[[2]*Host{o, h}] = true, true
+			n.cuts[[2]*Host{h, o}] = true
+			n.cuts[[2]*Host{o, h}] = true
 		}
 	})
 }
@@ -87,7 +88,7 @@ func (n *Network) Delay(d, jitter time.Duration) { n.change(func() { n.delay, n.
 // (200 ms, as TCP does) with the same probability.
 func (n *Network) Loss(p float64) { n.change(func() { n.loss = p }) }
 
-// Freeze stops a host like SIGSTOP stops a process: it neither sends nor reads, and whoever tries to waits. What
+// Freeze stops a host like SIGSTOP stops a process: it neither sends nor reads, and such calls block. What
 // is sent to it is kept as a socket's buffer keeps it, and its listeners still accept connections. Timers that
 // its code has set go on.
 func (n *Network) Freeze(h *Host) { n.change(func() { h.frozen = true }) }
@@ -96,7 +97,7 @@ func (n *Network) Freeze(h *Host) { n.change(func() { h.frozen = true }) }
 func (n *Network) Thaw(h *Host) { n.change(func() { h.frozen = false }) }
 
 // Kill ends a host's process as far as others can see: its streams break, dials to it are refused, packets to it
-// and from it vanish. Its code goes on talking to nobody until the test ends it. Revive lets a new process begin.
+// and from it vanish. Its code keeps running until the test ends it. Revive lets a new process begin.
 func (n *Network) Kill(h *Host) {
 	var broken []*conn
 	n.change(func() {
@@ -161,7 +162,7 @@ type Host struct {
 // Addr is the host's address with a port.
 func (h *Host) Addr(port uint16) netip.AddrPort { return netip.AddrPortFrom(h.ip, port) }
 
-// Interface tells whether the host's cable is in.
+// Interface reports whether the host is plugged in.
 func (h *Host) Interface(netip.Addr) gossip.Interface {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -174,7 +175,8 @@ func (h *Host) String() string { return fmt.Sprintf("host %s", h.ip) }
 func (h *Host) awake(end <-chan struct{}, late <-chan time.Time) error {
 	for {
 		h.net.mu.Lock()
-		frozen, changed := h.frozen, h.net.changed
+		frozen := h.frozen
+		changed := h.net.changed
 		h.net.mu.Unlock()
 		if !frozen {
 			return nil
@@ -327,7 +329,7 @@ func (c *packetConn) SetReadDeadline(time.Time) error  { return os.ErrNoDeadline
 func (c *packetConn) SetWriteDeadline(time.Time) error { return os.ErrNoDeadline }
 
 const (
-	// backlog is how many connections a listener holds that nobody has accepted.
+	// backlog is how many connections a listener holds that have not been accepted.
 	backlog = 64
 	// repetition is what one lost segment of a stream costs.
 	repetition = 200 * time.Millisecond
@@ -379,7 +381,7 @@ func (l *listener) Close() error {
 	return nil
 }
 
-// withdraw takes the listener off its host and gives the connections that nobody has accepted.
+// withdraw removes the listener from its host and returns the connections that have not been accepted.
 func (l *listener) withdraw() []*conn {
 	l.host.net.mu.Lock()
 	defer l.host.net.mu.Unlock()
@@ -458,7 +460,8 @@ func (h *Host) connect(peer *Host, port uint16) (*conn, error) {
 	default:
 		return nil, os.NewSyscallError("connect", syscall.ETIMEDOUT)
 	}
-	h.streams[mine], peer.streams[theirs] = struct{}{}, struct{}{}
+	h.streams[mine] = struct{}{}
+	peer.streams[theirs] = struct{}{}
 	return mine, nil
 }
 
