@@ -91,7 +91,9 @@ func call[R any](parent context.Context, m *Member, fn func(context.Context, *cl
 
 // try runs fn once in a new goroutine, which holds a slot in m.calls until fn returns. Any etcd call that takes etcd's
 // locks must run in such a goroutine, because a slow or failed disk can hold those locks indefinitely.
-func try[R any](ctx context.Context, m *Member, limit time.Duration, fn func(context.Context, *clientv3.Client) (R, error)) (R, error) {
+func try[R any](
+	ctx context.Context, m *Member, limit time.Duration, fn func(context.Context, *clientv3.Client) (R, error),
+) (R, error) {
 	var zero R
 	select {
 	case <-m.started:
@@ -195,7 +197,8 @@ var transientErrors = []error{
 }
 
 func transient(err error) bool {
-	// Raft drops proposals while the leadership is handed over, and when it stops. etcd passes on only the text of its errors.
+	// Raft drops proposals while the leadership is handed over, and when it stops. etcd passes on only the
+	// text of its errors.
 	fromRaft := func(t error) bool { return strings.HasSuffix(err.Error(), t.Error()) }
 	return slices.ContainsFunc(transientErrors, func(t error) bool { return errors.Is(err, t) }) ||
 		err != nil && (fromRaft(raft.ErrProposalDropped) || fromRaft(raft.ErrStopped))

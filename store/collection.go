@@ -77,7 +77,9 @@ func (c *Collection[T]) Create(ctx context.Context, key string, value T, opts ..
 
 // Update replaces the record that the caller read at revision rev and returns the new revision. It fails with
 // ErrConflict if the record has changed since, or with ErrNotFound.
-func (c *Collection[T]) Update(ctx context.Context, key string, rev int64, value T, opts ...WriteOption) (int64, error) {
+func (c *Collection[T]) Update(
+	ctx context.Context, key string, rev int64, value T, opts ...WriteOption,
+) (int64, error) {
 	return c.raw.m.Commit(ctx, c.OpUpdate(key, rev, value, opts...))
 }
 
@@ -93,7 +95,9 @@ func (c *Collection[T]) Delete(ctx context.Context, key string, rev int64, opts 
 //
 // Modify retries a few times on conflict, so change may be called more than once and must not retain the pointer.
 // Top-level fields that T lacks because a newer release wrote them are preserved; unknown nested fields are not.
-func (c *Collection[T]) Modify(ctx context.Context, key string, change func(*T) error, opts ...WriteOption) (int64, bool, error) {
+func (c *Collection[T]) Modify(
+	ctx context.Context, key string, change func(*T) error, opts ...WriteOption,
+) (int64, bool, error) {
 	return c.raw.readModifyWrite(ctx, key, false, func(v any) error { return change(v.(*T)) }, opts)
 }
 
@@ -158,7 +162,8 @@ func ValidateKey(key string) error {
 			return fmt.Errorf("key %q contains the segment %q: %w", key, segment, ErrInvalid)
 		}
 		if strings.ContainsFunc(segment, notInKey) {
-			return fmt.Errorf("key %q: only letters, digits and . _ : @ + - are allowed in a segment: %w", key, ErrInvalid)
+			return fmt.Errorf("key %q: only letters, digits and . _ : @ + - are allowed in a segment: %w",
+				key, ErrInvalid)
 		}
 	}
 	return nil

@@ -75,7 +75,8 @@ func (m *Member) compactHistory(ctx context.Context, c *clientv3.Client) (did co
 	case used > m.opts.MaxBytes/2:
 		keep = crowdedRevisions
 	}
-	rev, first := kv.Rev(), kv.FirstRev()
+	rev := kv.Rev()
+	first := kv.FirstRev()
 	m.compacted.Store(first)
 	if rev > first && rev-first >= 2*keep {
 		var opts []clientv3.CompactOption

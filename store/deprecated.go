@@ -145,7 +145,12 @@ func (m *Member) Stats() (Stats, error) {
 	s, err := call(context.Background(), m, func(context.Context, *clientv3.Client) (Stats, error) {
 		kv := m.etcd.Server.KV()
 		leader := m.Leader()
-		s := Stats{Leader: leader.Self, Term: leader.Term, Revision: kv.Rev(), History: kv.Rev() - max(kv.FirstRev(), 0)}
+		s := Stats{
+			Leader:   leader.Self,
+			Term:     leader.Term,
+			Revision: kv.Rev(),
+			History:  kv.Rev() - max(kv.FirstRev(), 0),
+		}
 		for _, p := range m.etcd.Server.Cluster().Members() {
 			s.Members++
 			if !p.IsLearner {

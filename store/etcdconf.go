@@ -47,8 +47,9 @@ const (
 	probeInterval = time.Hour
 	// resyncPeriod replaces the 100 ms at which etcd looks for lagging watches. See Member.syncWatches.
 	resyncPeriod = time.Second
-	// peerReadTimeout replaces etcd's 5 s, which closes a follower's connection between two lease renewals, so that each
-	// renewal costs a TLS handshake. A third of it is the keepalive interval of Raft's streams. Elections do not use it.
+	// peerReadTimeout replaces etcd's 5 s, which closes a follower's connection between two lease renewals,
+	// so that each renewal costs a TLS handshake. A third of it is the keepalive interval of Raft's
+	// streams. Elections do not use it.
 	peerReadTimeout = 15 * time.Second
 )
 
@@ -91,7 +92,9 @@ func etcdConfig(o Options, joins map[string]string, lg *zap.Logger) *embed.Confi
 	c.ZapLoggerBuilder = embed.NewZapLoggerBuilder(lg)
 	c.ListenPeerUrls = []url.URL{o.toURL(o.PeerListen)}
 	c.AdvertisePeerUrls = []url.URL{o.toURL(o.PeerAdvertise)}
-	c.ListenClientUrls, c.AdvertiseClientUrls = nil, nil // clients are in this process
+	// Clients are in this process.
+	c.ListenClientUrls = nil
+	c.AdvertiseClientUrls = nil
 	c.InitialClusterToken = "piccolo"
 	if len(o.InitialCluster) == 1 {
 		// etcd derives the cluster ID from the token and the address. A cluster recreated at the same address must get
@@ -115,7 +118,8 @@ func etcdConfig(o Options, joins map[string]string, lg *zap.Logger) *embed.Confi
 	c.InitialElectionTickAdvance = false // see campaignAlone
 	c.SnapshotCount = snapshotEntries
 	c.SnapshotCatchUpEntries = catchUpEntries
-	c.MaxSnapFiles, c.MaxWalFiles = 2, 2
+	c.MaxSnapFiles = 2
+	c.MaxWalFiles = 2
 	c.BackendBatchInterval = batchInterval
 	c.MaxTxnOps = 2*(MaxTxnOps+MaxExtraOps) + 1 // conditions count too: two per operation, plus the leader record
 	c.MaxRequestBytes = MaxTxnBytes + MaxTxnBytes/2
@@ -161,8 +165,10 @@ type slogCore struct {
 
 // knownWarnings are suppressed because they concern deliberate settings or unused features.
 var knownWarnings = map[string]bool{
-	"Running http and grpc server on single port. This is not recommended for production.": true, // there is no client port
-	"simple token is not cryptographically signed":                                         true, // etcd's authentication is not used
+	// There is no client port.
+	"Running http and grpc server on single port. This is not recommended for production.": true,
+	// Piccolo does not use etcd's authentication.
+	"simple token is not cryptographically signed": true,
 	// These checks fail until the first database commit (batchInterval), and etcd retries them.
 	"Failed to detect schema version":  true,
 	"failed to update storage version": true,
@@ -232,6 +238,7 @@ const (
 // newZap returns a logger for etcd. It sends warnings to log unless quiet returns true, and fatal errors to report.
 func newZap(log *slog.Logger, quiet func() bool, report func(error)) *zap.Logger {
 	hook := deathHook{report}
-	core := zapcore.NewSamplerWithOptions(slogCore{LevelEnabler: zapcore.WarnLevel, log: log, quiet: quiet}, sameWarningsSpan, sameWarnings, 0)
+	warnings := slogCore{LevelEnabler: zapcore.WarnLevel, log: log, quiet: quiet}
+	core := zapcore.NewSamplerWithOptions(warnings, sameWarningsSpan, sameWarnings, 0)
 	return zap.New(core, zap.WithFatalHook(hook), zap.WithPanicHook(hook))
 }

@@ -107,7 +107,9 @@ func (m *Member) Find(ctx context.Context, name string, addresses ...string) (st
 }
 
 func (m *Member) find(ctx context.Context, name string, addresses []string) (string, error) {
-	all, err := call(ctx, m, func(context.Context, *clientv3.Client) ([]*membership.Member, error) { return m.others(), nil })
+	all, err := call(ctx, m, func(context.Context, *clientv3.Client) ([]*membership.Member, error) {
+		return m.others(), nil
+	})
 	if err != nil {
 		return "", err
 	}
@@ -128,7 +130,8 @@ func (m *Member) find(ctx context.Context, name string, addresses []string) (str
 func (m *Member) candidates(known string, reported []string) []string {
 	out := []string{known}
 	for _, a := range reported {
-		if _, err := parseAddr(a); err == nil && a != m.opts.PeerAdvertise && !slices.Contains(out, a) && len(out) < maxAddresses {
+		if _, err := parseAddr(a); err == nil && a != m.opts.PeerAdvertise &&
+			!slices.Contains(out, a) && len(out) < maxAddresses {
 			out = append(out, a)
 		}
 	}
@@ -208,7 +211,8 @@ func (m *Member) overrideAddress(p *membership.Member, at string) {
 	}
 	s.mu.Unlock()
 	if before != at && at != known {
-		m.opts.Logger.Info("store member found at an address that differs from the membership", "member", p.Name, "membership", known, "reached at", at)
+		m.opts.Logger.Info("store member found at an address that differs from the membership",
+			"member", p.Name, "membership", known, "reached at", at)
 		wake(s.first)
 	}
 }

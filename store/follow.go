@@ -110,7 +110,8 @@ func (f *follower) run(parent context.Context) error {
 	defer context.AfterFunc(f.c.m.life, cancel)()
 
 	pauses := backoff.NewExponentialBackOff()
-	pauses.InitialInterval, pauses.MaxInterval = followFirstPause, followMaxPause
+	pauses.InitialInterval = followFirstPause
+	pauses.MaxInterval = followMaxPause
 	for {
 		err := f.session(ctx)
 		var own fnError

@@ -51,7 +51,8 @@ func (m *Member) roomToWrite(ctx context.Context) error {
 			return err
 		}
 		if full {
-			return fmt.Errorf("the leader %s is out of disk space and no other master can take over; writes resume when space is freed: %w", label, ErrDiskFull)
+			return fmt.Errorf("the leader %s is out of disk space and no other master can take over; "+
+				"writes resume when space is freed: %w", label, ErrDiskFull)
 		}
 	}
 	m.room.urgent.Store(0)

@@ -53,7 +53,8 @@ func examine(dir string, sealer *Sealer) error {
 		return damage(fmt.Errorf("log %s: %w", walDir(dir), err))
 	}
 	if len(db.broken) > 0 {
-		return fmt.Errorf("database %s: records failed the integrity check: %s: %w", dbPath(dir), namesOf(db.broken), ErrDamaged)
+		return fmt.Errorf("database %s: records failed the integrity check: %s: %w",
+			dbPath(dir), namesOf(db.broken), ErrDamaged)
 	}
 	if err := prepare(dir, log); err != nil {
 		return explain(fmt.Errorf("prepare %s: %w", dir, err), ErrAccess)
@@ -82,7 +83,8 @@ func inspectAccess(dir string) error {
 		return explain(err, ErrAccess)
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return fmt.Errorf("directory is accessible to other users (mode %04o); run: chmod 700 %s: %w", mode, dir, ErrAccess)
+		return fmt.Errorf("directory is accessible to other users (mode %04o); run: chmod 700 %s: %w",
+			mode, dir, ErrAccess)
 	}
 	for _, d := range []string{dir, filepath.Join(dir, "member"), snapDir(dir), walDir(dir)} {
 		if err := unix.Access(d, unix.R_OK|unix.W_OK|unix.X_OK); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -106,9 +108,11 @@ func (s *logState) join(dir string, db dbState, sealer *Sealer) (dbState, error)
 		case err != nil:
 			return db, err
 		case !newer.exists:
-			return db, fmt.Errorf("starts at entry %d, but the database is missing or only at entry %d", s.snapshot.index, db.applied)
+			return db, fmt.Errorf("starts at entry %d, but the database is missing or only at entry %d",
+				s.snapshot.index, db.applied)
 		case newer.applied < s.snapshot.index:
-			return db, fmt.Errorf("starts at entry %d, but the received database %s is only at entry %d", s.snapshot.index, sent, newer.applied)
+			return db, fmt.Errorf("starts at entry %d, but the received database %s is only at entry %d",
+				s.snapshot.index, sent, newer.applied)
 		}
 		db = newer
 	}
@@ -121,7 +125,8 @@ func (s *logState) fits(db dbState) error {
 	switch term := s.termOf(db.applied); {
 	case last < db.applied:
 		// etcd would start, mistake new entries for applied ones, and silently drop them.
-		return fmt.Errorf("ends at entry %d, but the database is already at entry %d: the end of the log is lost", last, db.applied)
+		return fmt.Errorf("ends at entry %d, but the database is already at entry %d: the end of the log is lost",
+			last, db.applied)
 	case term != 0 && db.term != 0 && term != db.term:
 		return fmt.Errorf("entry %d has term %d in the log but term %d in the database", db.applied, term, db.term)
 	case db.alone(s.node) && s.end.promised > last:

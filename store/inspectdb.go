@@ -83,7 +83,8 @@ func readDB(ctx context.Context, path string, sealer *Sealer, visit visitor) (st
 	db, err := bolt.Open(path, 0o600, &bolt.Options{ReadOnly: true, Timeout: lockWait})
 	switch {
 	case errors.Is(err, berrors.ErrTimeout):
-		return dbState{}, fmt.Errorf("database %s is locked by another process, possibly a second piccolo using this directory: %w", path, ErrInUse)
+		return dbState{}, fmt.Errorf("database %s is locked by another process, "+
+			"possibly a second piccolo using this directory: %w", path, ErrInUse)
 	case err != nil:
 		return dbState{}, damage(fmt.Errorf("database %s: %w", path, err))
 	}
@@ -136,7 +137,10 @@ func (r *dbReader) read(tx *bolt.Tx) error {
 		name []byte
 		read func(*bolt.Bucket) error
 	}{
-		{schema.Meta.Name(), r.meta}, {schema.Members.Name(), r.members}, {schema.Lease.Name(), r.leases}, {schema.Key.Name(), r.records},
+		{schema.Meta.Name(), r.meta},
+		{schema.Members.Name(), r.members},
+		{schema.Lease.Name(), r.leases},
+		{schema.Key.Name(), r.records},
 	} {
 		b := tx.Bucket(bucket.name)
 		if b == nil {
@@ -253,8 +257,12 @@ func (r *dbReader) records(b *bolt.Bucket) error {
 		case mvcc.IsTombstone(k):
 			delete(live, string(kv.Key))
 			return nil
-		case kv.ModRevision != rev.Main || kv.CreateRevision < 1 || kv.CreateRevision > kv.ModRevision || kv.Version < 1:
-			return fmt.Errorf("revision %d holds a record of revision %d, created at %d, version %d", rev.Main, kv.ModRevision, kv.CreateRevision, kv.Version)
+		case kv.ModRevision != rev.Main ||
+			kv.CreateRevision < 1 ||
+			kv.CreateRevision > kv.ModRevision ||
+			kv.Version < 1:
+			return fmt.Errorf("revision %d holds a record of revision %d, created at %d, version %d",
+				rev.Main, kv.ModRevision, kv.CreateRevision, kv.Version)
 		}
 		live[string(kv.Key)] = v
 		return nil
@@ -426,9 +434,13 @@ func element(page []byte, kind uint16, i int) (key []byte, below uint64, err err
 	}
 	e := page[at:]
 	word := func(n int) uint64 { return uint64(binary.NativeEndian.Uint32(e[4*n:])) }
-	position, keyBytes, valueBytes := word(0), word(1), uint64(0)
+	position := word(0)
+	keyBytes := word(1)
+	valueBytes := uint64(0)
 	if kind == leafPage {
-		position, keyBytes, valueBytes = word(1), word(2), word(3)
+		position = word(1)
+		keyBytes = word(2)
+		valueBytes = word(3)
 	}
 	if position+keyBytes+valueBytes > uint64(len(e)) {
 		return nil, 0, errOutside

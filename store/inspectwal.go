@@ -303,7 +303,8 @@ func (s *logState) lastRead() (index uint64) {
 // end in zeros.
 func readRest(f *os.File, offset int64) ([]byte, error) {
 	used := offset
-	block, zeroes := make([]byte, 64<<10), make([]byte, 64<<10)
+	block := make([]byte, 64<<10)
+	zeroes := make([]byte, 64<<10)
 	for at := offset; ; {
 		n, err := f.ReadAt(block, at)
 		if !bytes.Equal(block[:n], zeroes[:n]) { // much faster than trimming, and most blocks are empty

@@ -31,7 +31,8 @@ func (m *Member) intercept(ctx context.Context, i Interceptor, ops []Op, fence i
 	defer cancel()
 	revision, err := i(ctx, func(extra ...Op) (int64, error) {
 		if len(extra) > MaxExtraOps {
-			return 0, fmt.Errorf("commit: %d added operations, the limit is %d: %w", len(extra), MaxExtraOps, ErrInvalid)
+			return 0, fmt.Errorf("commit: %d added operations, the limit is %d: %w",
+				len(extra), MaxExtraOps, ErrInvalid)
 		}
 		all := slices.Clip(ops)
 		for _, op := range extra {

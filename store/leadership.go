@@ -64,8 +64,8 @@ func newLeadership() *leadership {
 	return &leadership{heard: make(chan struct{}, 1), changed: make(chan struct{})}
 }
 
-// hear is called by Raft and must not block.
-func (l *leadership) hear() { wake(l.heard) }
+// raftChanged is called by Raft and must not block.
+func (l *leadership) raftChanged() { wake(l.heard) }
 
 // get returns the current view and a channel that is closed when it changes.
 func (l *leadership) get() (leaderView, <-chan struct{}) {
@@ -252,7 +252,8 @@ func (m *Member) leadTerm(parent context.Context, v leaderView, work func(contex
 	if err == nil || errors.Is(err, ErrDeposed) {
 		return nil
 	}
-	if ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.Is(err, ErrNoQuorum) || errors.Is(err, ErrClosed)) {
+	if ctx.Err() != nil &&
+		(errors.Is(err, context.Canceled) || errors.Is(err, ErrNoQuorum) || errors.Is(err, ErrClosed)) {
 		return nil
 	}
 	return err
@@ -292,7 +293,8 @@ func (m *Member) claim(ctx context.Context, v leaderView) (Term, error) {
 			return Term{}, err
 		}
 		if ctx.Err() == nil && !errors.Is(err, ErrConflict) {
-			m.opts.Logger.Warn("elected leader, but cannot write the leader record yet; retrying", "term", v.Term, "err", err)
+			m.opts.Logger.Warn("elected leader, but cannot write the leader record yet; retrying",
+				"term", v.Term, "err", err)
 		}
 		_ = sleep(ctx, retryPause)
 	}
@@ -317,7 +319,8 @@ func (m *Member) tryClaim(ctx context.Context, mine leaderRecord, sealed []byte)
 		laterTerm := last.Term > mine.Term
 		termTaken := last.Term == mine.Term && last.Member != mine.Member
 		if sameCluster && (laterTerm || termTaken) {
-			return 0, fmt.Errorf("claim term %d: %s is the leader in term %d: %w", mine.Term, last.Member, last.Term, ErrDeposed)
+			return 0, fmt.Errorf("claim term %d: %s is the leader in term %d: %w",
+				mine.Term, last.Member, last.Term, ErrDeposed)
 		}
 		rev = kv.ModRevision
 	}

@@ -42,13 +42,15 @@ func (m *Member) GrantForRemoval(ctx context.Context, ttl time.Duration) (LeaseI
 // grant calls admitted to decide whether the lease is allowed on a full disk.
 func (m *Member) grant(ctx context.Context, ttl time.Duration, admitted func() bool) (LeaseID, error) {
 	if ttl < MinTTL || ttl > MaxTTL {
-		return NoLease, fmt.Errorf("grant a lease of %v: must be between %v and %v: %w", ttl, MinTTL, MaxTTL, ErrInvalid)
+		return NoLease, fmt.Errorf("grant a lease of %v: must be between %v and %v: %w",
+			ttl, MinTTL, MaxTTL, ErrInvalid)
 	}
 	id := LeaseID(randomID()) // chosen here so that a retry does not create a second lease
 	_, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (struct{}, error) {
 		err := m.roomToWrite(ctx)
 		if err == nil || errors.Is(err, ErrDiskFull) && admitted() {
-			_, err = m.etcd.Server.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(id), TTL: int64(math.Ceil(ttl.Seconds()))})
+			seconds := int64(math.Ceil(ttl.Seconds()))
+			_, err = m.etcd.Server.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(id), TTL: seconds})
 		}
 		if errors.Is(err, lease.ErrLeaseExists) { // created by an earlier attempt
 			err = nil

@@ -23,7 +23,8 @@ import (
 // for a slot until their deadline.
 const maxCalls = 128
 
-// failedStopTimeout is how long etcd gets to stop after it has failed. It usually cannot, and waiting would delay the restart.
+// failedStopTimeout is how long etcd gets to stop after it has failed. It usually cannot, and waiting would
+// delay the restart.
 const failedStopTimeout = time.Second
 
 // resignTime is how many election timeouts a stopping leader waits for its successor.
@@ -162,7 +163,7 @@ func (m *Member) begin() (err error) {
 	m.client = v3client.New(m.etcd.Server)
 	m.countVoters()
 	close(m.started)
-	m.leads.hear() // pick up Raft state changes from before the watcher started
+	m.leads.raftChanged() // pick up Raft state changes from before the watcher started
 	return nil
 }
 
@@ -202,7 +203,9 @@ func (m *Member) start(ctx context.Context) (*embed.Etcd, error) {
 		case err := <-m.died:
 			return nil, damage(err)
 		case <-timeout:
-			return nil, fmt.Errorf("etcd did not start within %v (the disk may be failing, or another process may be using the directory): %w", m.opts.StartTimeout, ErrAccess)
+			return nil, fmt.Errorf("etcd did not start within %v "+
+				"(the disk may be failing, or another process may be using the directory): %w",
+				m.opts.StartTimeout, ErrAccess)
 		case <-cancelled:
 			cancelled = nil // startup cannot be interrupted: let it finish, then stop etcd
 		}
@@ -223,7 +226,7 @@ func (m *Member) startEtcd(joins map[string]string, results chan<- startResult) 
 		}
 	}()
 	lg := newZap(m.opts.Logger, func() bool { return m.life.Err() != nil }, m.report)
-	etcd, err := embed.StartEtcd(etcdConfig(m.opts, joins, withRaftLogHook(lg, m.leads.hear)))
+	etcd, err := embed.StartEtcd(etcdConfig(m.opts, joins, withRaftLogHook(lg, m.leads.raftChanged)))
 	results <- startResult{etcd: etcd, err: err}
 }
 
@@ -248,7 +251,7 @@ func (m *Member) serve(ctx context.Context) error {
 		case <-serving:
 			serving = nil
 			close(m.ready)
-			m.leads.hear()                       // the leader's name may be known now
+			m.leads.raftChanged()                // the leader's name may be known now
 			m.compactIfDue(2 * crowdedRevisions) // history may be left from an earlier run
 			debug.FreeOSMemory()                 // log replay leaves megabytes of garbage
 		case <-ctx.Done():

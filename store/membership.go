@@ -32,8 +32,8 @@ const (
 	announced = "piccolo:announced"
 	// caughtUpEntries is the maximum lag at which a learner counts as caught up.
 	caughtUpEntries = catchUpEntries / 2
-	// recheckBeats is the number of heartbeats after which an inactive member is checked again. Raft resets its record of
-	// active members at every election timeout.
+	// recheckBeats is the number of heartbeats after which an inactive member is checked again. Raft resets its record
+	// of active members at every election timeout.
 	recheckBeats = 2
 )
 
@@ -186,7 +186,8 @@ func (m *Member) handOver(ctx context.Context, r roster) error {
 	for {
 		v, changed := m.leads.get()
 		if !v.Self {
-			return fmt.Errorf("leadership was transferred to %s; send the request there: %w", successor.Name, ErrNotLeader)
+			return fmt.Errorf("leadership was transferred to %s; send the request there: %w",
+				successor.Name, ErrNotLeader)
 		}
 		m.node.TransferLeadership(ctx, v.id, uint64(r.ids[successor.Name]))
 		select {
@@ -209,7 +210,8 @@ func (m *Member) propose(ctx context.Context, c change, id types.ID) error {
 	var err error
 	switch c.kind {
 	case addLearner:
-		if slices.ContainsFunc(server.Cluster().Members(), func(p *membership.Member) bool { return p.Name == c.name }) {
+		sameName := func(p *membership.Member) bool { return p.Name == c.name }
+		if slices.ContainsFunc(server.Cluster().Members(), sameName) {
 			return nil
 		}
 		_, err = server.AddMember(ctx, membership.Member{
@@ -246,7 +248,8 @@ func (c change) explain(err error) error {
 		return ErrNotCaughtUp
 	case errors.Is(err, etcderrors.ErrUnhealthy), errors.Is(err, etcderrors.ErrNotEnoughStartedMembers):
 		// Not %w: ErrUnhealthy would be retried, but etcd requires several seconds of stable connections.
-		return fmt.Errorf("%v (members must be connected for at least %v): %w", err, etcdserver.HealthInterval, ErrQuorumAtRisk)
+		return fmt.Errorf("%v (members must be connected for at least %v): %w",
+			err, etcdserver.HealthInterval, ErrQuorumAtRisk)
 	}
 	return err
 }
@@ -280,7 +283,8 @@ type roster struct {
 // quorum read.
 func (m *Member) roster(ctx context.Context, current bool) (roster, error) {
 	r, err := m.readMembership(ctx, current, nil)
-	if err != nil || !slices.ContainsFunc(r.peers, func(p Peer) bool { return p.Health != nil && !p.Health.Reachable }) {
+	unreachable := func(p Peer) bool { return p.Health != nil && !p.Health.Reachable }
+	if err != nil || !slices.ContainsFunc(r.peers, unreachable) {
 		return r, err
 	}
 	select {
@@ -463,7 +467,8 @@ func (m *Member) place(c cluster) (map[string]string, error) {
 			return nil, fmt.Errorf("join: %s was a member before, but its data is not in %s; "+
 				"remove it from the cluster and add it again: %w", p.Name, m.opts.Dir, ErrDamaged)
 		case all[p.Name] != m.opts.PeerAdvertise:
-			err = fmt.Errorf("the cluster expects %s at %s, not %s: %w", p.Name, all[p.Name], m.opts.PeerAdvertise, ErrNotJoined)
+			err = fmt.Errorf("the cluster expects %s at %s, not %s: %w",
+				p.Name, all[p.Name], m.opts.PeerAdvertise, ErrNotJoined)
 		default:
 			err = nil
 		}
@@ -491,14 +496,17 @@ func (m *Member) whyStopped(ctx context.Context) error {
 	}
 	answers, err := m.ask(ctx, urls)
 	for _, c := range answers {
-		if c.id == mine.ID() && !slices.ContainsFunc(c.members, func(p *membership.Member) bool { return p.ID == self }) {
+		isSelf := func(p *membership.Member) bool { return p.ID == self }
+		if c.id == mine.ID() && !slices.ContainsFunc(c.members, isSelf) {
 			return ErrRemoved
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("etcd stopped because a peer rejected it, but no peer confirms that it was removed; restart it: %w", err)
+		return fmt.Errorf("etcd stopped because a peer rejected it, but no peer confirms that it was removed; "+
+			"restart it: %w", err)
 	}
-	return errors.New("etcd stopped because a peer rejected it, but it is still a member (two members may have swapped addresses); restart it")
+	return errors.New("etcd stopped because a peer rejected it, but it is still a member " +
+		"(two members may have swapped addresses); restart it")
 }
 
 // ask fetches the membership from all urls concurrently. It returns the responses and the joined errors of the rest.

@@ -74,14 +74,16 @@ func decideAdd(peers []Peer, i int, c change) (bool, error) {
 	learners := 0
 	for _, p := range peers {
 		if !p.Started {
-			return false, fmt.Errorf("%s was added but has not started yet; start it or remove it: %w", p.Name, ErrChangePending)
+			return false, fmt.Errorf("%s was added but has not started yet; start it or remove it: %w",
+				p.Name, ErrChangePending)
 		}
 		if p.Learner {
 			learners++
 		}
 	}
 	if learners >= maxLearners {
-		return false, fmt.Errorf("there are already %d learners, the limit is %d; promote or remove one: %w", learners, maxLearners, ErrChangePending)
+		return false, fmt.Errorf("there are already %d learners, the limit is %d; promote or remove one: %w",
+			learners, maxLearners, ErrChangePending)
 	}
 	err := tally(peers).risk()
 	return err == nil, err
@@ -135,7 +137,8 @@ func decideRemove(peers []Peer, i int) (bool, error) {
 	}
 	missing := slices.IndexFunc(peers, func(o Peer) bool { return !o.Learner && !o.reachable() })
 	if p.reachable() && missing >= 0 && after.spare() < before.spare() {
-		return false, fmt.Errorf("%s is unreachable; bring it back or remove it first: %w", peers[missing].Name, ErrQuorumAtRisk)
+		return false, fmt.Errorf("%s is unreachable; bring it back or remove it first: %w",
+			peers[missing].Name, ErrQuorumAtRisk)
 	}
 	return true, nil
 }
@@ -158,7 +161,8 @@ func decideMove(peers []Peer, i int, c change) (bool, error) {
 	if !p.Learner && p.reachable() && !p.Leader && p.Found != c.address { // the leader needs no address to reach itself
 		v.healthy--
 		if v.spare() < 0 {
-			return false, fmt.Errorf("member is still reachable and the others have no quorum without it: %w", ErrQuorumAtRisk)
+			return false, fmt.Errorf("member is still reachable and the others have no quorum without it: %w",
+				ErrQuorumAtRisk)
 		}
 	}
 	return true, nil
@@ -196,7 +200,8 @@ func (v votes) spare() int { return v.healthy - v.quorum() }
 
 func (v votes) risk() error {
 	if v.spare() < 0 {
-		return fmt.Errorf("only %d of %d voting masters are reachable, %d are required: %w", v.healthy, v.voters, v.quorum(), ErrQuorumAtRisk)
+		return fmt.Errorf("only %d of %d voting masters are reachable, %d are required: %w",
+			v.healthy, v.voters, v.quorum(), ErrQuorumAtRisk)
 	}
 	return nil
 }

@@ -112,7 +112,8 @@ func (o Options) validate() error {
 		return fmt.Errorf("option Sealer: missing")
 	}
 	if rel, err := filepath.Rel(o.Dir, o.Sealer.path); err == nil && filepath.IsLocal(rel) && o.Sealer.path != "" {
-		return fmt.Errorf("option Sealer: key file %s is inside Dir %s; move it outside so that copies of the data do not include the key", o.Sealer.path, o.Dir)
+		return fmt.Errorf("option Sealer: key file %s is inside Dir %s; "+
+			"move it outside so that copies of the data do not include the key", o.Sealer.path, o.Dir)
 	}
 	for _, d := range []struct {
 		name  string

@@ -190,7 +190,9 @@ func FindRemedy(ctx context.Context, dir string, snapshots *SnapshotStore) (Reme
 		r.Way = WayOwn
 		r.Voters = own.voters()
 		r.From = RestoreFrom{Directory: dir, Snapshot: snapshot.Path}
-		r.addLog(dir, own, fmt.Sprintf("at most the writes of the last %v before the member stopped, after revision %d", batchInterval, own.revision))
+		loss := fmt.Sprintf("at most the writes of the last %v before the member stopped, after revision %d",
+			batchInterval, own.revision)
+		r.addLog(dir, own, loss)
 		if len(own.broken) > 0 {
 			r.Complete = false
 			r.Lost += "; damaged records, replaced by older versions where available: " + namesOf(own.broken)
@@ -204,7 +206,9 @@ func FindRemedy(ctx context.Context, dir string, snapshots *SnapshotStore) (Reme
 		r.Taken = snapshot.Time
 		r.Voters = snapshot.Voters
 		r.From = RestoreFrom{Snapshot: snapshot.Path, Log: dir}
-		r.addLog(dir, base, fmt.Sprintf("writes after the snapshot of %s (revision %d) that cannot be read from the log", r.Taken.UTC().Format(time.DateTime+" UTC"), snapshot.Revision))
+		loss := fmt.Sprintf("writes after the snapshot of %s (revision %d) that cannot be read from the log",
+			r.Taken.UTC().Format(time.DateTime+" UTC"), snapshot.Revision)
+		r.addLog(dir, base, loss)
 		if r.Newest > r.Revision {
 			r.Lost += fmt.Sprintf("; revision %d is known to have existed", r.Newest)
 		}

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// leaderlessTimeouts is the number of election timeouts without a leader after which connections are considered dead. An
-	// election takes one or two. It is also the minimum time that a new connection is given.
+	// leaderlessTimeouts is the number of election timeouts without a leader after which connections are considered
+	// dead. An election takes one or two. It is also the minimum time that a new connection is given.
 	leaderlessTimeouts = 4
 	// maxReconnectPause is the maximum delay between reconnection attempts. Each costs two TLS handshakes per member.
 	maxReconnectPause = time.Minute

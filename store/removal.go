@@ -42,7 +42,8 @@ func removes(ops []Op) bool {
 	return marked || acts && !puts
 }
 
-// admitRemoval reports whether a removal has begun and may write this much on a full disk, and if so charges the budget.
+// admitRemoval reports whether a removal has begun and may write this much on a full disk, and if so
+// charges the budget.
 func (m *Member) admitRemoval(ctx context.Context, bytes int) bool {
 	r, err := m.readLocal(ctx, removalKey, 0)
 	return err == nil && len(r.KVs) > 0 && m.chargeRemoval(bytes)

@@ -419,7 +419,8 @@ func (w *recordWriter) commit() error {
 		return nil
 	}
 	err := w.tx.Commit()
-	w.tx, w.bytes = nil, 0
+	w.tx = nil
+	w.bytes = 0
 	return err
 }
 
@@ -436,7 +437,8 @@ func (r *restorer) buildWAL(lg *zap.Logger, member types.ID, record []byte) (err
 	if err != nil {
 		return err
 	}
-	change, err := proto.Marshal(&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: &id, Context: record})
+	addNode := &raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: &id, Context: record}
+	change, err := proto.Marshal(addNode)
 	if err != nil {
 		return err
 	}

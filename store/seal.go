@@ -112,7 +112,8 @@ func (s *Sealer) Open(context, sealed []byte) ([]byte, error) {
 	}
 	plain, err := aead.Open(nil, nil, sealed[sealHead:], additional(sealed[:sealHead], context))
 	if err != nil {
-		return nil, fmt.Errorf("cannot decrypt with key %s: value is damaged or was moved from another record: %w", id, ErrUnreadable)
+		return nil, fmt.Errorf("cannot decrypt with key %s: value is damaged or was moved from another record: %w",
+			id, ErrUnreadable)
 	}
 	return plain, nil
 }
@@ -136,8 +137,9 @@ func (s *Sealer) GoString() string { return s.String() }
 func (s *Sealer) LogValue() slog.Value { return slog.StringValue(s.String()) }
 
 const (
-	keyFilePrefix   = "key1 " // one line "key1 <64 hex digits>" per key, newest last
-	keyFileComment  = "# Piccolo: the store's encryption keys, oldest first. The last key encrypts new data.\n# The store cannot be read without this file. Keep a copy in a safe place.\n"
+	keyFilePrefix  = "key1 " // one line "key1 <64 hex digits>" per key, newest last
+	keyFileComment = "# Piccolo: the store's encryption keys, oldest first. The last key encrypts new data.\n" +
+		"# The store cannot be read without this file. Keep a copy in a safe place.\n"
 	maxKeyFileBytes = 64 << 10
 	maxKeys         = 256
 )
@@ -186,7 +188,8 @@ func readKeys(path string) ([][]byte, error) {
 		return nil, fmt.Errorf("not a regular file: %w", ErrKeyFile)
 	}
 	if mode := info.Mode().Perm(); mode&0o077 != 0 {
-		return nil, fmt.Errorf("file is accessible to other users (mode %04o); if no one else has read it, run: chmod 600 %s: %w", mode, path, ErrKeyFile)
+		return nil, fmt.Errorf("file is accessible to other users (mode %04o); "+
+			"if no one else has read it, run: chmod 600 %s: %w", mode, path, ErrKeyFile)
 	}
 	text, err := io.ReadAll(io.LimitReader(f, maxKeyFileBytes+1))
 	if err != nil {
@@ -211,7 +214,8 @@ func parseKeys(text []byte) ([][]byte, error) {
 		digits, ok := strings.CutPrefix(line, keyFilePrefix)
 		key, err := hex.DecodeString(digits)
 		if !ok || err != nil || len(key) != keyBytes {
-			return nil, fmt.Errorf("line %d must be %q followed by %d hex digits: %w", n, strings.TrimSpace(keyFilePrefix), 2*keyBytes, ErrKeyFile)
+			return nil, fmt.Errorf("line %d must be %q followed by %d hex digits: %w",
+				n, strings.TrimSpace(keyFilePrefix), 2*keyBytes, ErrKeyFile)
 		}
 		keys = append(keys, key)
 	}
@@ -226,7 +230,8 @@ func writeNewKey(path string) error {
 	rand.Read(key) //nolint:errcheck // never fails: crypto/rand ends the process instead
 	text := fmt.Appendf(nil, "%s%s%x\n", keyFileComment, keyFilePrefix, key)
 	dir := filepath.Dir(path)
-	if err := renameio.WriteFile(path, text, 0, renameio.WithTempDir(dir), renameio.WithStaticPermissions(0o600)); err != nil {
+	private := renameio.WithStaticPermissions(0o600)
+	if err := renameio.WriteFile(path, text, 0, renameio.WithTempDir(dir), private); err != nil {
 		return err
 	}
 	return cache.SyncDir(dir)
@@ -292,7 +297,9 @@ func encodeData(value any) ([]byte, error) {
 // empty are kept too, which is harmless. Values that are not JSON objects are returned unchanged.
 func keepUnknown(before, known, after json.RawMessage) any {
 	var fields, ours, changed map[string]json.RawMessage
-	if json.Unmarshal(before, &fields) != nil || json.Unmarshal(known, &ours) != nil || json.Unmarshal(after, &changed) != nil {
+	if json.Unmarshal(before, &fields) != nil ||
+		json.Unmarshal(known, &ours) != nil ||
+		json.Unmarshal(after, &changed) != nil {
 		return after
 	}
 	maps.DeleteFunc(fields, func(name string, _ json.RawMessage) bool {
@@ -306,8 +313,8 @@ func keepUnknown(before, known, after json.RawMessage) any {
 	return fields
 }
 
-// envelopeStart returns an envelope's JSON up to its data. A valid kind needs no escaping. Package json would scan the data
-// again for the envelope, which costs as much as encoding or decoding the value.
+// envelopeStart returns an envelope's JSON up to its data. A valid kind needs no escaping. Package json would scan the
+// data again for the envelope, which costs as much as encoding or decoding the value.
 func envelopeStart(kind string) []byte {
 	return fmt.Appendf(nil, `{"v":%d,"kind":"%s","data":`, envelopeVersion, kind)
 }
@@ -332,7 +339,8 @@ func decodeEnvelope(kind string, plain []byte) (envelope, error) {
 		return e, fmt.Errorf("envelope: %w: %w", err, ErrUnreadable)
 	}
 	if e.V != envelopeVersion {
-		return e, fmt.Errorf("envelope has version %d, but this release reads version %d (it may have been written by a newer piccolo): %w",
+		return e, fmt.Errorf("envelope has version %d, but this release reads version %d "+
+			"(it may have been written by a newer piccolo): %w",
 			e.V, envelopeVersion, ErrUnreadable)
 	}
 	if e.Kind != kind {
@@ -355,7 +363,9 @@ func decodeRecord[T any](s *Sealer, fullKey, kind string, sealed []byte) (value 
 
 // decodeInto is like decodeRecord for a pointer to the value, which is undefined after an error. data lacks the part
 // that was compressed.
-func decodeInto(value any, s *Sealer, fullKey, kind string, sealed []byte) (data json.RawMessage, compressed bool, err error) {
+func decodeInto(
+	value any, s *Sealer, fullKey, kind string, sealed []byte,
+) (data json.RawMessage, compressed bool, err error) {
 	plain, err := s.Open([]byte(fullKey), sealed)
 	if rest, ok := bytes.CutPrefix(plain, envelopeStart(kind)); ok && err == nil {
 		if data, ok = bytes.CutSuffix(rest, []byte("}")); ok && json.Unmarshal(data, value) == nil {

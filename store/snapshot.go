@@ -123,13 +123,16 @@ func (m *Member) freeze(parent context.Context) (frozen, error) {
 		if parent.Err() != nil {
 			return frozen{}, parent.Err()
 		}
-		return frozen{}, fmt.Errorf("database commit timed out after %v (the disk may be failing): %w", freezeTimeout, ErrNoQuorum)
+		return frozen{}, fmt.Errorf("database commit timed out after %v (the disk may be failing): %w",
+			freezeTimeout, ErrNoQuorum)
 	}
 }
 
 // Revision returns this member's latest revision without contacting other members.
 func (m *Member) Revision(ctx context.Context) (int64, error) {
-	rev, err := call(ctx, m, func(context.Context, *clientv3.Client) (int64, error) { return m.etcd.Server.KV().Rev(), nil })
+	rev, err := call(ctx, m, func(context.Context, *clientv3.Client) (int64, error) {
+		return m.etcd.Server.KV().Rev(), nil
+	})
 	if err != nil {
 		return 0, fmt.Errorf("read the store's revision: %w", err)
 	}
@@ -138,7 +141,9 @@ func (m *Member) Revision(ctx context.Context) (int64, error) {
 
 // Size returns the size of the local database in bytes.
 func (m *Member) Size(ctx context.Context) (int64, error) {
-	size, err := call(ctx, m, func(context.Context, *clientv3.Client) (int64, error) { return m.etcd.Server.Backend().Size(), nil })
+	size, err := call(ctx, m, func(context.Context, *clientv3.Client) (int64, error) {
+		return m.etcd.Server.Backend().Size(), nil
+	})
 	if err != nil {
 		return 0, fmt.Errorf("read the store's size: %w", err)
 	}

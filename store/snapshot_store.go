@@ -198,7 +198,8 @@ func (s *SnapshotStore) saveChange(ctx context.Context, source Source) error {
 	if err != nil {
 		return err
 	}
-	s.opts.Logger.Info("snapshot of the store taken", "path", taken.Path, "revision", taken.Revision, "bytes", taken.Bytes, "records", taken.Records)
+	s.opts.Logger.Info("snapshot of the store taken",
+		"path", taken.Path, "revision", taken.Revision, "bytes", taken.Bytes, "records", taken.Records)
 	return nil
 }
 
@@ -249,7 +250,8 @@ func (s *SnapshotStore) save(ctx context.Context, source Source) (StoredSnapshot
 	if len(list) > 0 {
 		taken.number = list[0].number + 1
 	}
-	taken.Path = filepath.Join(s.opts.Dir, fmt.Sprintf("%08d-%s-%d.db", taken.number, taken.Time.Format(snapshotTime), taken.Revision))
+	fileName := fmt.Sprintf("%08d-%s-%d.db", taken.number, taken.Time.Format(snapshotTime), taken.Revision)
+	taken.Path = filepath.Join(s.opts.Dir, fileName)
 	if err := os.Rename(temp, taken.Path); err != nil {
 		return StoredSnapshot{}, err
 	}
@@ -316,7 +318,8 @@ func (s *SnapshotStore) Newest(ctx context.Context) (StoredSnapshot, error) {
 	for _, one := range list {
 		info, bad := verifySnapshot(ctx, one.Path, s.opts.Sealer)
 		if bad == nil && info.Revision != one.Revision {
-			bad = fmt.Errorf("snapshot has revision %d, but its file name has %d: %w", info.Revision, one.Revision, ErrBadSnapshot)
+			bad = fmt.Errorf("snapshot has revision %d, but its file name has %d: %w",
+				info.Revision, one.Revision, ErrBadSnapshot)
 		}
 		switch {
 		case ctx.Err() != nil:
@@ -367,7 +370,8 @@ func spare(free uint64, bytes int64) error {
 	if free >= snapshotReserveBytes+uint64(bytes) {
 		return nil
 	}
-	return fmt.Errorf("only %d KiB free, need %d KiB plus a reserve of %d KiB: %w", free>>10, bytes>>10, snapshotReserveBytes>>10, ErrDiskFull)
+	return fmt.Errorf("only %d KiB free, need %d KiB plus a reserve of %d KiB: %w",
+		free>>10, bytes>>10, snapshotReserveBytes>>10, ErrDiskFull)
 }
 
 // evictOldest deletes old snapshots before they cause the store to reject writes.
@@ -398,7 +402,8 @@ func (s *SnapshotStore) makeRoom(bytes int64) error {
 			return err
 		}
 		full := spare(free, bytes)
-		helps := spare(free+most, bytes) == nil || bytes == 0 && free+most >= writeReserveBytes // enough for the store's own writes
+		// Without a snapshot to write, it is enough to free space for the store's own writes.
+		helps := spare(free+most, bytes) == nil || bytes == 0 && free+most >= writeReserveBytes
 		if full == nil || len(old) == 0 || !helps {
 			return full
 		}
@@ -406,7 +411,8 @@ func (s *SnapshotStore) makeRoom(bytes int64) error {
 		if err := os.Remove(old[0].Path); err != nil {
 			return err
 		}
-		s.opts.Logger.Info("removed an old store snapshot because the disk is nearly full", "path", old[0].Path, "bytes", old[0].Bytes)
+		s.opts.Logger.Info("removed an old store snapshot because the disk is nearly full",
+			"path", old[0].Path, "bytes", old[0].Bytes)
 		old = old[1:]
 	}
 }

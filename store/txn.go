@@ -52,7 +52,10 @@ type writeOptions struct {
 // WithLease attaches the record to a lease, so that it is deleted when the lease expires. NoLease detaches it. Without
 // this option, a record keeps its current lease.
 func WithLease(id LeaseID) WriteOption {
-	return func(o *writeOptions) { o.lease, o.setLease = id, true }
+	return func(o *writeOptions) {
+		o.lease = id
+		o.setLease = true
+	}
 }
 
 // Urgent allows a small write while the disk is full, for example to report that condition. It applies to the whole
@@ -146,7 +149,8 @@ func splitFence(all []Op) (ops []Op, fence int64, err error) {
 		case op.err != nil:
 			return nil, 0, fmt.Errorf("%s %s: %w", op.verb, op.key, op.err)
 		case op.fence != 0 && fence != 0 && op.fence != fence:
-			return nil, 0, fmt.Errorf("%s %s: term differs from that of the other operations: %w", op.verb, op.key, ErrInvalid)
+			return nil, 0, fmt.Errorf("%s %s: term differs from that of the other operations: %w",
+				op.verb, op.key, ErrInvalid)
 		case op.fence != 0:
 			fence = op.fence
 		}
@@ -191,7 +195,8 @@ func (op Op) guard() clientv3.Cmp {
 // conditionRead returns a read of the records that the operation's condition refers to.
 func (op Op) conditionRead() clientv3.Op {
 	if op.all {
-		return clientv3.OpGet(op.key, clientv3.WithPrefix(), clientv3.WithMinModRev(op.rev+1), clientv3.WithLimit(1), clientv3.WithKeysOnly())
+		return clientv3.OpGet(op.key,
+			clientv3.WithPrefix(), clientv3.WithMinModRev(op.rev+1), clientv3.WithLimit(1), clientv3.WithKeysOnly())
 	}
 	return clientv3.OpGet(op.key)
 }
@@ -300,12 +305,14 @@ func (t *txn) try(ctx context.Context, c *clientv3.Client) (*clientv3.TxnRespons
 	}
 	if used := t.m.etcd.Server.Backend().SizeInUse(); t.puts && used > t.m.opts.MaxBytes {
 		wake(t.m.compact)
-		return nil, fmt.Errorf("%d of %d bytes used; delete some data and try again in a few seconds: %w", used, t.m.opts.MaxBytes, ErrFull)
+		return nil, fmt.Errorf("%d of %d bytes used; delete some data and try again in a few seconds: %w",
+			used, t.m.opts.MaxBytes, ErrFull)
 	}
 	if err := t.bind(ctx); err != nil {
 		return nil, err
 	}
-	leader, since := t.leader.Load(), t.since.Load()
+	leader := t.leader.Load()
+	since := t.since.Load()
 	t.open.Add(1)
 	resp, err := c.Txn(ctx).If(t.bound(leader, since)...).Then(t.acts...).Else(t.looks...).Commit()
 	if err != nil {
@@ -404,7 +411,9 @@ func (t *txn) doneBefore(ctx context.Context, resp *clientv3.TxnResponse) (rev i
 		}
 		r, err := t.m.readLocal(ctx, t.ops[i].key, kv.ModRevision-1)
 		if err != nil {
-			return 0, false, fmt.Errorf("a response was lost and the history is too short to determine whether the write was applied: %w: %w", ErrNoQuorum, err)
+			return 0, false, fmt.Errorf("a response was lost "+
+				"and the history is too short to determine whether the write was applied: %w: %w",
+				ErrNoQuorum, err)
 		}
 		if len(r.KVs) == 0 { // the record did not exist
 			return 0, false, nil

@@ -81,7 +81,9 @@ func (c *untyped) list(ctx context.Context, opts ...clientv3.OpOption) ([]Record
 	return records, unreadable, resp.Header.Revision, nil
 }
 
-func (c *untyped) readModifyWrite(ctx context.Context, key string, create bool, change func(any) error, opts []WriteOption) (int64, bool, error) {
+func (c *untyped) readModifyWrite(
+	ctx context.Context, key string, create bool, change func(any) error, opts []WriteOption,
+) (int64, bool, error) {
 	ctx, cancel := c.m.WithTimeout(ctx, c.m.opts.RequestTimeout)
 	defer cancel()
 	var lost error

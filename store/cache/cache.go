@@ -159,7 +159,8 @@ func (c *Cache) Remove(name string) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, p := range []string{path + prevSuffix, path} { // in this order, so that the older version never remains alone
+	// Remove them in this order, so that the older version never remains alone.
+	for _, p := range []string{path + prevSuffix, path} {
 		if err := os.Remove(p); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove %s: %w", p, err)
 		}
@@ -177,7 +178,8 @@ func (c *Cache) path(name string) (string, error) {
 		return !letter && !digit && r != '-'
 	}
 	if name == "" || len(name) > maxNameBytes || strings.ContainsFunc(name, bad) {
-		return "", fmt.Errorf("cache name %.80q: must be 1 to %d characters from a-z, 0-9 and -: %w", name, maxNameBytes, ErrInvalid)
+		return "", fmt.Errorf("cache name %.80q: must be 1 to %d characters from a-z, 0-9 and -: %w",
+			name, maxNameBytes, ErrInvalid)
 	}
 	return filepath.Join(c.dir, name), nil
 }
@@ -292,7 +294,8 @@ func SyncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// A file consists of the line "piccolo-cache 1 <SHA-256 of the body, hex>" followed by the body: JSON, padded with spaces.
+// A file consists of the line "piccolo-cache 1 <SHA-256 of the body, hex>" followed by the body: JSON,
+// padded with spaces.
 const (
 	magic     = "piccolo-cache 1 "
 	headBytes = len(magic) + 2*sha256.Size + 1
@@ -323,7 +326,8 @@ func encode(body []byte) []byte {
 // decode returns the body, or an error if data differs in any way from what encode wrote.
 func decode(data []byte) ([]byte, error) {
 	version := 0
-	if _, err := fmt.Sscanf(string(data[:min(len(data), headBytes)]), "piccolo-cache %d ", &version); err == nil && version > 1 {
+	prefix := data[:min(len(data), headBytes)]
+	if _, err := fmt.Sscanf(string(prefix), "piccolo-cache %d ", &version); err == nil && version > 1 {
 		return nil, errNewer
 	}
 	if len(data) < headBytes || !bytes.HasPrefix(data, []byte(magic)) {

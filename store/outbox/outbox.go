@@ -91,9 +91,11 @@ func (o Options) complete() (Options, error) {
 	case !filepath.IsAbs(o.Dir):
 		return o, fmt.Errorf("option Dir %q: must be an absolute path: %w", o.Dir, ErrInvalid)
 	case o.SegmentBytes < 64<<10 || o.SegmentBytes > 16<<20:
-		return o, fmt.Errorf("option SegmentBytes %d: must be between 64 KiB and 16 MiB: %w", o.SegmentBytes, ErrInvalid)
+		return o, fmt.Errorf("option SegmentBytes %d: must be between 64 KiB and 16 MiB: %w",
+			o.SegmentBytes, ErrInvalid)
 	case o.MaxBytes < 4*int64(o.SegmentBytes):
-		return o, fmt.Errorf("option MaxBytes %d: must be at least four segments (%d): %w", o.MaxBytes, 4*o.SegmentBytes, ErrInvalid)
+		return o, fmt.Errorf("option MaxBytes %d: must be at least four segments (%d): %w",
+			o.MaxBytes, 4*o.SegmentBytes, ErrInvalid)
 	case o.Boot == "":
 		return o, fmt.Errorf("option Boot is missing: %w", ErrInvalid)
 	case o.Now == nil:

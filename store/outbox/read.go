@@ -78,7 +78,8 @@ func (b *Outbox) Resume(received uint64, bootOf func(sequence uint64) string) {
 	defer b.io.Unlock()
 	b.mu.Lock()
 	if received < min(b.acked, b.stored) {
-		b.opts.Logger.Warn("the masters lost acknowledged outbox entries; resending them", "acknowledged", b.acked, "master", received)
+		b.opts.Logger.Warn("the masters lost acknowledged outbox entries; resending them",
+			"acknowledged", b.acked, "master", received)
 		b.acked = received
 	}
 	b.mu.Unlock()
@@ -114,7 +115,8 @@ func (b *Outbox) Resume(received uint64, bootOf func(sequence uint64) string) {
 	b.pending = slices.DeleteFunc(b.pending, reused)
 	b.last = max(b.last, received)
 	if last < received || len(again) > 0 {
-		b.opts.Logger.Warn("the disk lost outbox entries that a master already received", "last", last, "master", received, "numbered again", len(again))
+		b.opts.Logger.Warn("the disk lost outbox entries that a master already received",
+			"last", last, "master", received, "numbered again", len(again))
 		b.acked = max(b.acked, received)
 	}
 	b.mu.Unlock()
@@ -319,7 +321,12 @@ func fill(entries []Entry, before uint64) []Entry {
 				}
 			}
 			g := lost(before+1, to)
-			g.Boot, g.Up, g.Run, g.At, g.Trusted = e.Boot, e.Up, e.Run, e.At, e.Trusted // best available estimate
+			// The entry's time is the best available estimate.
+			g.Boot = e.Boot
+			g.Up = e.Up
+			g.Run = e.Run
+			g.At = e.At
+			g.Trusted = e.Trusted
 			out = append(out, g)
 		}
 		before = max(before, e.Sequence)

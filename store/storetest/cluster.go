@@ -175,8 +175,8 @@ func (g *Group) Kill(i int) {
 	}
 }
 
-// resigned waits until member i has noticed that it leads nobody: its stop would
-// wait for an heir in vain.
+// resigned waits until member i has noticed that it is no longer the leader. Otherwise its stop would
+// wait for a successor that never comes.
 func (g *Group) resigned(i int) {
 	g.t.Helper()
 	tick := time.NewTicker(ClusterHeartbeat)
@@ -205,8 +205,8 @@ func (g *Group) Cut(i int) { g.network.setCut(i, true) }
 // Heal ends a Cut.
 func (g *Group) Heal(i int) { g.network.setCut(i, false) }
 
-// NewAddress gives member i another address, which nobody has been told yet: at
-// the old one nothing answers any more.
+// NewAddress gives member i another address, which the other members do not know yet.
+// The old address stops responding.
 func (g *Group) NewAddress(i int) string {
 	g.t.Helper()
 	n := g.nodes[i]
