@@ -104,7 +104,8 @@ func (a *Address) Follow(ctx context.Context, moved func() error, changed func()
 }
 
 func (a *Address) move(moved func() error) error {
-	from, to := a.Get(), a.place.current.Addr
+	from := a.Get()
+	to := a.place.current.Addr
 	a.logger.Info("node address changed", "from", from, "to", to)
 	a.addr.Store(&to)
 	a.save()
@@ -114,7 +115,8 @@ func (a *Address) move(moved func() error) error {
 // save persists the address. It only logs a failure, so that a full disk does not stop the node.
 func (a *Address) save() {
 	if _, err := a.dir.Change(a.place.save); err != nil {
-		a.logger.Warn("cannot save the node address; it will be detected again at the next start", "address", a.place.current.Addr, "error", err)
+		a.logger.Warn("cannot save the node address; it will be detected again at the next start",
+			"address", a.place.current.Addr, "error", err)
 	}
 }
 
@@ -131,7 +133,8 @@ func (a *Address) update() (moved bool, again time.Duration) {
 		a.place.previous = netmon.Place{} // a sub uses whichever address reaches a master
 	}
 	if again > 0 && before.since.IsZero() {
-		a.logger.Info("node address disappeared; switching to another interface or address family unless it returns", "address", before.current.Addr, "interface", before.current.Interface, "after", again)
+		a.logger.Info("node address disappeared; switching to another interface or address family unless it returns",
+			"address", before.current.Addr, "interface", before.current.Interface, "after", again)
 	}
 	return a.place.current.Addr != before.current.Addr, again
 }

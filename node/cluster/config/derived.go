@@ -29,7 +29,8 @@ func MasterAddress(s string) (string, error) {
 	validPort := err == nil && n >= 1 && n <= 65535
 	validHost := host != "" && !strings.ContainsAny(host, "/ ")
 	if !validPort || !validHost {
-		return "", fmt.Errorf("invalid master address %q: use HOST or HOST:PORT, such as 192.168.1.10:%d", s, DefaultAPIPort)
+		return "", fmt.Errorf("invalid master address %q: use HOST or HOST:PORT, such as 192.168.1.10:%d",
+			s, DefaultAPIPort)
 	}
 	return net.JoinHostPort(host, port), nil
 }

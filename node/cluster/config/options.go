@@ -152,7 +152,11 @@ func (o Options) WithDefaults() Options {
 
 // Validate returns an error that names the first invalid field.
 func (o Options) Validate() error {
-	for _, d := range []struct{ name, path string }{{"data-dir", o.DataDir}, {"run-dir", o.RunDir}, {"podman-socket", o.PodmanSocket}} {
+	for _, d := range []struct{ name, path string }{
+		{"data-dir", o.DataDir},
+		{"run-dir", o.RunDir},
+		{"podman-socket", o.PodmanSocket},
+	} {
 		if d.path != "" && !filepath.IsAbs(d.path) {
 			return fmt.Errorf("%s %q is not an absolute path", d.name, d.path)
 		}

@@ -57,8 +57,8 @@ func Take(ctx context.Context, path string) (d *Dir, created bool, err error) {
 	return &Dir{path: path, lock: lock, process: rand.Text()}, created, nil
 }
 
-// Open creates the directory if necessary and locks it. It completes or discards an interrupted [Dir.Switch]. It returns
-// ErrLocked if another process holds the lock.
+// Open creates the directory if necessary and locks it. It completes or discards an interrupted [Dir.Switch]. It
+// returns ErrLocked if another process holds the lock.
 func Open(path string) (*Dir, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("open data directory %s: %w", path, err)
@@ -78,7 +78,8 @@ func Open(path string) (*Dir, error) {
 	case err != nil:
 		return nil, fmt.Errorf("lock data directory %s: %w", path, err)
 	case !held:
-		return nil, fmt.Errorf("open data directory %s: %w: stop it first (`systemctl stop piccolo`), or choose another directory with --data-dir", path, ErrLocked)
+		return nil, fmt.Errorf("open data directory %s: %w: stop it first (`systemctl stop piccolo`), "+
+			"or choose another directory with --data-dir", path, ErrLocked)
 	}
 	d := &Dir{path: path, lock: lock, process: rand.Text()}
 	if err := d.finishSwitch(func(string) {}); err != nil {
@@ -178,7 +179,8 @@ func (d *Dir) Clear(keep ...string) error {
 // interrupted its demotion.
 func (d *Dir) DropSecrets() error {
 	paths, err := filepath.Glob(d.Join(asidePrefix + "*"))
-	for _, name := range []string{pki.CAKeyFile, StoreKeyFile, SeedFile, EtcdDir, restoringDir, SnapshotsDir, AdminTokenFile} {
+	masterFiles := []string{pki.CAKeyFile, StoreKeyFile, SeedFile, EtcdDir, restoringDir, SnapshotsDir, AdminTokenFile}
+	for _, name := range masterFiles {
 		paths = append(paths, d.Join(name))
 	}
 	for _, path := range paths {
@@ -195,14 +197,16 @@ func (d *Dir) Vacant() error {
 	m, err := d.Membership()
 	switch {
 	case err == nil:
-		return fmt.Errorf("%w: it is node %s of cluster %s: run `piccolo reset` to clear it", ErrMember, m.Name, m.Cluster)
+		return fmt.Errorf("%w: it is node %s of cluster %s: run `piccolo reset` to clear it",
+			ErrMember, m.Name, m.Cluster)
 	case !errors.Is(err, ErrNotMember):
 		return err
 	}
 	// init and join never start the store, so store data means an existing cluster. The exceptions are an interrupted
 	// restore and an interrupted leave, whose data is unreadable without the store key.
 	if d.has(EtcdDir) && d.has(StoreKeyFile) && !d.has(RestoreFile) {
-		return fmt.Errorf("data directory %s contains cluster data, but %s is missing: restore that file, or run `piccolo reset` to delete the data", d.path, MemberFile)
+		return fmt.Errorf("data directory %s contains cluster data, but %s is missing: restore that file, "+
+			"or run `piccolo reset` to delete the data", d.path, MemberFile)
 	}
 	return nil
 }
@@ -272,7 +276,9 @@ func own(name string) bool {
 		name = strings.TrimRight(rest, "0123456789")
 	}
 	switch name {
-	case checkFile, lockFile, MemberFile, GossipFile, StoreKeyFile, SeedFile, ClockFile, CacheDir, OutboxDir, EtcdDir, restoringDir, SnapshotsDir, HeldDir, SealedDir, ProjectsDir, ImagesDir, RestoreFile, AdminTokenFile, RecoveryKeyFile,
+	case checkFile, lockFile, MemberFile, GossipFile, StoreKeyFile, SeedFile, ClockFile,
+		CacheDir, OutboxDir, EtcdDir, restoringDir, SnapshotsDir, HeldDir, SealedDir, ProjectsDir, ImagesDir,
+		RestoreFile, AdminTokenFile, RecoveryKeyFile,
 		OldKeysDir, stagingDir, pki.NodeKeyFile, pki.NodeCrtFile, pki.CACrtFile, pki.CAKeyFile:
 		return true
 	}
@@ -288,7 +294,8 @@ func Foreign(path string) error {
 	}
 	for _, e := range entries {
 		if !own(e.Name()) && e.Name() != "lost+found" && e.Name() != DisksDir {
-			return fmt.Errorf("data directory %s contains %q, which piccolo did not create: choose an empty directory with --data-dir", path, e.Name())
+			return fmt.Errorf("data directory %s contains %q, which piccolo did not create: "+
+				"choose an empty directory with --data-dir", path, e.Name())
 		}
 	}
 	return nil

@@ -28,8 +28,8 @@ var (
 	ErrDamaged = errors.New("the file is damaged")
 )
 
-// The format versions of node.json. A master of a cluster with new keys has rekeyedVersion, so that a release of format 2
-// refuses to start on it: that release could neither back up the cluster nor keep out nodes with old keys.
+// The format versions of node.json. A master of a cluster with new keys has rekeyedVersion, so that a release of format
+// 2 refuses to start on it: that release could neither back up the cluster nor keep out nodes with old keys.
 const memberVersion, rekeyedVersion = 1, 2
 
 // Membership is the content of node.json: the node's identity and cluster. It is written last, so a board that loses
@@ -117,7 +117,8 @@ func ReadMembership(dir string) (Membership, error) {
 	b, err := os.ReadFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return m, fmt.Errorf("read %s: %w: run `piccolo init` to create one or `piccolo join` to join one", path, ErrNotMember)
+		return m, fmt.Errorf("read %s: %w: run `piccolo init` to create one or `piccolo join` to join one",
+			path, ErrNotMember)
 	case err != nil:
 		return m, fmt.Errorf("read %s: %w", path, err)
 	}
@@ -140,12 +141,14 @@ func unreadable(dir string) string {
 		return "run `piccolo reset` to clear this node, then join it again"
 	}
 	return "this node was a master and holds the cluster's data: restore the file from a copy of the SD card. " +
-		"If other masters are running, run `piccolo reset` to clear this node, then join it again. If it was the only master, `piccolo reset` would destroy the cluster: " +
-		"keep a copy of " + dir + " elsewhere, reset the node, and run `piccolo backup restore` with the newest backup (/usr/local/share/piccolo/docs/recovery.md)"
+		"If other masters are running, run `piccolo reset` to clear this node, then join it again. " +
+		"If it was the only master, `piccolo reset` would destroy the cluster: " +
+		"keep a copy of " + dir + " elsewhere, reset the node, " +
+		"and run `piccolo backup restore` with the newest backup (/usr/local/share/piccolo/docs/recovery.md)"
 }
 
-// Membership returns the content of node.json, including an epoch that RaiseEpoch could not save. It returns ErrNotMember if
-// the file does not exist.
+// Membership returns the content of node.json, including an epoch that RaiseEpoch could not save. It returns
+// ErrNotMember if the file does not exist.
 func (d *Dir) Membership() (Membership, error) {
 	d.changing.Lock()
 	defer d.changing.Unlock()
@@ -161,8 +164,8 @@ func (d *Dir) applyNewestEpoch(m *Membership) {
 	}
 }
 
-// RaiseEpoch records e unless a newer epoch is known. If saving fails, e still applies while the directory is held and is
-// saved with the next change to node.json.
+// RaiseEpoch records e unless a newer epoch is known. If saving fails, e still applies while the directory is held and
+// is saved with the next change to node.json.
 func (d *Dir) RaiseEpoch(e workload.Epoch) error {
 	d.changing.Lock()
 	if e.Newer(d.newestEpoch) {

@@ -76,5 +76,9 @@ func (d *Dir) install(entries []fs.DirEntry, installing func(name string)) error
 		return err
 	}
 	installing(MemberFile)
-	return cmp.Or(os.Rename(filepath.Join(next, MemberFile), d.Join(MemberFile)), disk.SyncDir(d.path), disk.SyncDir(next))
+	return cmp.Or(
+		os.Rename(filepath.Join(next, MemberFile), d.Join(MemberFile)),
+		disk.SyncDir(d.path),
+		disk.SyncDir(next),
+	)
 }

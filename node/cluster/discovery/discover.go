@@ -36,7 +36,9 @@ func Discover(ctx context.Context, found func(mdns.Master)) ([]mdns.Master, erro
 }
 
 // discover browses for masters and stops shortly after enough returns true.
-func discover(ctx context.Context, browse func(context.Context, func(mdns.Master)) error, enough func(mdns.Master) bool) ([]mdns.Master, error) {
+func discover(
+	ctx context.Context, browse func(context.Context, func(mdns.Master)) error, enough func(mdns.Master) bool,
+) ([]mdns.Master, error) {
 	browsing, cancel := context.WithTimeout(ctx, AnswerTime)
 	defer cancel()
 	out := []mdns.Master{}
@@ -50,14 +52,24 @@ func discover(ctx context.Context, browse func(context.Context, func(mdns.Master
 		err = ctx.Err()
 	}
 	lean.SortFunc(out, func(a, b mdns.Master) int {
-		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Fingerprint, b.Fingerprint), cmp.Compare(a.Name, b.Name), a.API.Compare(b.API))
+		return cmp.Or(
+			cmp.Compare(a.Cluster, b.Cluster),
+			cmp.Compare(a.Fingerprint, b.Fingerprint),
+			cmp.Compare(a.Name, b.Name),
+			a.API.Compare(b.API),
+		)
 	})
 	return out, err
 }
 
 // Nearby returns the addresses of the masters on the local networks that claim the CA fingerprint, for a join without a
 // master address. It reports each master to progress. Callers must pin the CA when they connect.
-func Nearby(ctx context.Context, fingerprint string, browse func(context.Context, func(mdns.Master)) error, progress func(string, bool)) ([]string, error) {
+func Nearby(
+	ctx context.Context,
+	fingerprint string,
+	browse func(context.Context, func(mdns.Master)) error,
+	progress func(string, bool),
+) ([]string, error) {
 	progress("looking for masters on this network", false)
 	all, err := discover(ctx, browse, func(m mdns.Master) bool {
 		progress(fmt.Sprintf("found master %s of cluster %s at %s", m.Name, m.Cluster, m.API), false)

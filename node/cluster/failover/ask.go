@@ -54,7 +54,8 @@ func (c *Controller) askAllMasters(ctx context.Context) []masterStatus {
 			browsing, cancel := context.WithTimeout(ctx, browseTime)
 			defer cancel()
 			err := mdns.Browse(browsing, func(m mdns.Master) {
-				if a := m.API.String(); m.Of(c.m.Fingerprint) && m.ID != c.m.ID && !slices.Contains(asked, a) && len(asked) < len(known)+discovery.MaxElsewhere {
+				if a := m.API.String(); m.Of(c.m.Fingerprint) && m.ID != c.m.ID &&
+					!slices.Contains(asked, a) && len(asked) < len(known)+discovery.MaxElsewhere {
 					asked = append(asked, a)
 					all.Go(func() {
 						near := c.askMasters(ctx, []string{a}, mine)
@@ -103,7 +104,9 @@ func (c *Controller) askMasters(ctx context.Context, addresses []string, mine wo
 	return out
 }
 
-func (c *Controller) askMaster(ctx context.Context, address string, mine workload.Standing) (s workload.Standing, err error) {
+func (c *Controller) askMaster(
+	ctx context.Context, address string, mine workload.Standing,
+) (s workload.Standing, err error) {
 	link, err := c.opts.Links.Dial(ctx, address)
 	if err != nil {
 		return s, err

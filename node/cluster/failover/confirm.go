@@ -73,8 +73,10 @@ func (c *Controller) ConfirmLeadership(ctx context.Context) error {
 	for _, s := range answers {
 		if s.Epoch.Newer(mine) {
 			c.CheckEpochs()
-			return api.Unavailablef("%w: epoch %s began while this master was unavailable (%s), so it is no longer the leader", topology.ErrSuperseded, s.Epoch, s.Epoch.Reason).
-				WithHint("use the master at %s, or retry here in a few seconds, after this master has rejoined", s.address)
+			return api.Unavailablef("%w: epoch %s began while this master was unavailable (%s), "+
+				"so it is no longer the leader", topology.ErrSuperseded, s.Epoch, s.Epoch.Reason).
+				WithHint("use the master at %s, or retry here in a few seconds, after this master has rejoined",
+					s.address)
 		}
 	}
 	c.outage.recordAnswer(away, now, len(answers) > 0 || len(others) == 0)

@@ -170,7 +170,8 @@ func (c *Controller) Away() bool { return c.rejoin != nil }
 
 // Serve sets the store member and control plane of a master that uses its store. Call it before they run.
 func (c *Controller) Serve(member *store.Member, master ControlPlane) {
-	c.member, c.master = member, master
+	c.member = member
+	c.master = master
 }
 
 // StoreOptions returns the options for this master's store member.

@@ -105,7 +105,8 @@ func (f Facts) Obstacle() string {
 	case f.Damage != "":
 		return "its store cannot be used: " + f.Damage
 	case f.outdated():
-		return fmt.Sprintf("epoch %s began without this master (%s), and its store is from epoch %d", f.Epoch, f.Epoch.Reason, max(f.StoreEpoch, 1))
+		return fmt.Sprintf("epoch %s began without this master (%s), and its store is from epoch %d",
+			f.Epoch, f.Epoch.Reason, max(f.StoreEpoch, 1))
 	case f.Full != "" && len(f.Leaders()) > 0: // their writes are replicated here and would crash etcd
 		return f.Full
 	}
@@ -128,7 +129,9 @@ func (f Facts) Decide() Decision {
 			Reason: "other masters have a quorum: " + strings.Join(f.Leaders(), ", "),
 		}
 	case f.outdated():
-		return wait("cannot reach a master with a quorum in epoch %s; if those masters are lost, run `piccolo recover` to make this node the master with the data from epoch %d", f.Epoch, max(f.StoreEpoch, 1))
+		return wait("cannot reach a master with a quorum in epoch %s; "+
+			"if those masters are lost, run `piccolo recover` to make this node the master with the data from epoch %d",
+			f.Epoch, max(f.StoreEpoch, 1))
 	}
 	return f.alone()
 }
@@ -138,20 +141,25 @@ func (f Facts) Decide() Decision {
 func (f Facts) alone() Decision {
 	others := strings.Join(f.Others, ", ")
 	if f.Joining {
-		return wait("waiting to rejoin the masters at %s: if they are lost, run `piccolo recover` on a master that has their data", others)
+		return wait("waiting to rejoin the masters at %s: "+
+			"if they are lost, run `piccolo recover` on a master that has their data", others)
 	}
 	for _, a := range f.Answers {
 		if a.Revision > f.Left.Revision && len(f.Others) == 1 && (f.Left.OnlyVoter || f.Left.Source == "") {
-			return wait("%s; the master at %s has revision %d and will take over if it is the standby; otherwise run `piccolo recover` there", f.Left, a.Address, a.Revision)
+			return wait("%s; the master at %s has revision %d and will take over if it is the standby; "+
+				"otherwise run `piccolo recover` there", f.Left, a.Address, a.Revision)
 		}
 	}
 	switch {
 	case f.Left.Source == "" && others == "":
 		return wait("lost %s; restore a backup: see /usr/local/share/piccolo/docs/recovery.md", f.Left.Lost)
 	case f.Left.Source == "":
-		return wait("lost %s; waiting for the other masters at %s: if none of them becomes the leader, run `piccolo recover` on one that still has its data", f.Left.Lost, others)
+		return wait("lost %s; waiting for the other masters at %s: "+
+			"if none of them becomes the leader, run `piccolo recover` on one that still has its data",
+			f.Left.Lost, others)
 	case len(f.Others) > 1 || !f.Left.OnlyVoter:
-		return wait("waiting for the other masters at %s; %s: if those masters are lost, run `piccolo recover` to use that data", others, f.Left)
+		return wait("waiting for the other masters at %s; "+
+			"%s: if those masters are lost, run `piccolo recover` to use that data", others, f.Left)
 	case len(f.Others) == 1 && len(f.Answers) == 0 && f.Waited < StandbyTimeout:
 		return wait("waiting %s for the standby at %s, which may have newer data; %s", StandbyTimeout, others, f.Left)
 	case f.Failed && f.Waited < RebuildPause:
@@ -169,7 +177,8 @@ func (f Facts) RecoveryRefusal() Refusal {
 	if !f.Away && f.Majority && !f.Disputed {
 		return Refusal{
 			Reason: "the masters have a quorum, so there is nothing to recover",
-			Hint:   "run `piccolo status` to list the masters, and `piccolo node rm` to remove one that is permanently lost",
+			Hint: "run `piccolo status` to list the masters, " +
+				"and `piccolo node rm` to remove one that is permanently lost",
 		}
 	}
 	for _, a := range f.Answers {
@@ -182,8 +191,9 @@ func (f Facts) RecoveryRefusal() Refusal {
 			}
 		case a.Epoch.Newer(f.Epoch), !f.Disputed && !f.Epoch.Rival(a.Epoch):
 			return Refusal{
-				Reason: "the master at " + a.Address + " is reachable and has a quorum; only this node's store is cut off from it",
-				Hint:   "check that the etcd port (2380 by default) is open between the masters",
+				Reason: "the master at " + a.Address + " is reachable and has a quorum; " +
+					"only this node's store is cut off from it",
+				Hint: "check that the etcd port (2380 by default) is open between the masters",
 			}
 		}
 	}

@@ -41,7 +41,9 @@ func (c *Controller) saveNewestEpoch(answers []masterStatus) workload.Epoch {
 			newest = s.Epoch
 			c.newestEpoch.Store(&newest)
 		case s.Epoch.Rival(newest):
-			rival = fmt.Sprintf("the master at %s leads a conflicting epoch %s, which began while the two masters were disconnected; run `piccolo recover` on the master whose data you want to keep", s.address, s.Epoch)
+			rival = fmt.Sprintf("the master at %s leads a conflicting epoch %s, "+
+				"which began while the two masters were disconnected; "+
+				"run `piccolo recover` on the master whose data you want to keep", s.address, s.Epoch)
 		}
 	}
 	c.health.setConflict(rival, c.logger)
@@ -79,8 +81,10 @@ func (c *Controller) WatchEpochs(ctx context.Context) error {
 		}
 		asked = time.Now()
 		before := c.epoch()
-		if newest := c.saveNewestEpoch(c.askMasters(ctx, c.reachable(), workload.Standing{Epoch: before})); newest.Newer(before) {
-			c.logger.Warn("another master started a newer epoch; stepping down to rejoin as a standby", "epoch", newest.Number, "reason", newest.Reason)
+		answers := c.askMasters(ctx, c.reachable(), workload.Standing{Epoch: before})
+		if newest := c.saveNewestEpoch(answers); newest.Newer(before) {
+			c.logger.Warn("another master started a newer epoch; stepping down to rejoin as a standby",
+				"epoch", newest.Number, "reason", newest.Reason)
 			return ErrRestart
 		}
 	}
@@ -100,7 +104,8 @@ func (c *Controller) ExchangeEpochs(ctx context.Context, link *client.Agent) err
 	switch {
 	case theirs.Epoch.Newer(mine):
 		c.CheckEpochs()
-		return fmt.Errorf("peer is in epoch %s, but this master is in epoch %s: %w", theirs.Epoch, mine, topology.ErrSuperseded)
+		return fmt.Errorf("peer is in epoch %s, but this master is in epoch %s: %w",
+			theirs.Epoch, mine, topology.ErrSuperseded)
 	case mine.Rival(theirs.Epoch):
 		c.CheckEpochs() // to report the conflict
 		fallthrough
@@ -136,6 +141,9 @@ func (c *Controller) newerEpochElsewhere() (workload.Epoch, string) {
 	if r == nil || time.Since(r.at) > reportLifetime {
 		return workload.Epoch{}, ""
 	}
-	return r.epoch, fmt.Sprintf("%s and possibly other nodes no longer accept this master's plans: they follow epoch %s, which began without it (%s). Bring back the master of that epoch; changes made here until then will be lost. "+
-		"If that master is permanently lost, run `piccolo recover` here to make the nodes follow this master again", r.node, r.epoch, r.epoch.Reason)
+	return r.epoch, fmt.Sprintf("%s and possibly other nodes no longer accept this master's plans: "+
+		"they follow epoch %s, which began without it (%s). Bring back the master of that epoch; "+
+		"changes made here until then will be lost. "+
+		"If that master is permanently lost, run `piccolo recover` here to make the nodes follow this master again",
+		r.node, r.epoch, r.epoch.Reason)
 }

@@ -85,7 +85,8 @@ func (c *Controller) wantedAsMaster(ctx context.Context, lead []string) (bool, e
 		switch {
 		case err == nil:
 			return true, nil
-		case errors.Is(err, topology.ErrRemoved), errors.As(err, &refusal) && (refusal.Kind == api.KindDenied || refusal.Kind == api.KindNotFound):
+		case errors.Is(err, topology.ErrRemoved),
+			errors.As(err, &refusal) && (refusal.Kind == api.KindDenied || refusal.Kind == api.KindNotFound):
 			return false, nil
 		}
 		all = errors.Join(all, fmt.Errorf("%s: %w", address, err))

@@ -13,9 +13,9 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-// dropStaleRequest discards a rebuild request left by an earlier process (for example, after a power failure) if another
-// master now has a quorum in an epoch at least as new. Running the request would split the cluster. So would using a
-// store that the earlier process may already have rebuilt.
+// dropStaleRequest discards a rebuild request left by an earlier process (for example, after a power failure) if
+// another master now has a quorum in an epoch at least as new. Running the request would split the cluster. So would
+// using a store that the earlier process may already have rebuilt.
 func (c *Controller) dropStaleRequest(ctx context.Context) error {
 	if c.m.Begin == nil || c.m.Begin.Process == c.opts.Dir.Process() {
 		return nil
@@ -24,7 +24,9 @@ func (c *Controller) dropStaleRequest(ctx context.Context) error {
 		if !s.Quorum || c.m.Epoch.Newer(s.Epoch) {
 			continue
 		}
-		notice := fmt.Sprintf("the request to start a new epoch (%s) was discarded: this master stopped before completing it, and the master at %s now leads epoch %s", c.m.Begin.Reason, s.address, s.Epoch)
+		notice := fmt.Sprintf("the request to start a new epoch (%s) was discarded: "+
+			"this master stopped before completing it, and the master at %s now leads epoch %s",
+			c.m.Begin.Reason, s.address, s.Epoch)
 		c.logger.Warn("discarding a stale request to start a new epoch", "order", c.m.Begin.Reason, "leads", s.address)
 		var err error
 		c.m, err = c.opts.Dir.Change(func(m *datadir.Membership) {
@@ -55,7 +57,10 @@ func (c *Controller) rebuildStore(ctx context.Context) error {
 	var aside store.Quarantined
 	before := *c.m.Begin
 	if err == nil && before.From == 0 {
-		_, err = c.opts.Dir.Change(func(m *datadir.Membership) { m.Begin.From, m.Begin.Lost = remedy.Revision, remedy.Lost })
+		_, err = c.opts.Dir.Change(func(m *datadir.Membership) {
+			m.Begin.From = remedy.Revision
+			m.Begin.Lost = remedy.Lost
+		})
 	}
 	if err == nil {
 		remedy.From.MinRevision = RevisionAbove(max(c.m.Epoch.Known().Number, c.m.Begin.After.Number))
@@ -80,7 +85,9 @@ func (c *Controller) rebuildStore(ctx context.Context) error {
 			remedy.Revision = restored.From
 			remedy.Lost = before.Lost + "; " + remedy.Lost
 		}
-		c.logger.Warn("this master's store was recreated", "from", remedy.Way, "lost", remedy.Lost, "replayed", restored.Replayed, "records", restored.Records, "revision", restored.From, "aside", aside.Path, "trouble", aside.Trouble)
+		c.logger.Warn("this master's store was recreated",
+			"from", remedy.Way, "lost", remedy.Lost, "replayed", restored.Replayed,
+			"records", restored.Records, "revision", restored.From, "aside", aside.Path, "trouble", aside.Trouble)
 		edit = func(m *datadir.Membership) {
 			m.BeginEpoch(m.Begin.After, restored.From, restored.Revision, reason, c.opts.Clock.Now())
 			m.Notice = describeRebuild(m.Epoch, remedy, aside)
@@ -102,6 +109,7 @@ func describeRebuild(e workload.Epoch, r store.Remedy, aside store.Quarantined) 
 	if r.Way == store.WaySnapshot {
 		from = "the snapshot of " + r.Taken.UTC().Format(time.DateTime+" UTC") + " and its log"
 	}
-	return fmt.Sprintf("this master's store was recreated from %s, up to revision %d; lost: %s; epoch %s has started (%s); the old files are in %s",
+	return fmt.Sprintf("this master's store was recreated from %s, up to revision %d; lost: %s; "+
+		"epoch %s has started (%s); the old files are in %s",
 		from, r.Revision, r.Lost, e, e.Reason, aside.Path)
 }

@@ -31,10 +31,12 @@ func (c *Controller) Outlook(ctx context.Context) (api.RecoveryOutlook, error) {
 		return out, api.Conflictf("recover: this node is already starting a new epoch")
 	}
 	majority := make(chan bool, 1)
-	go func() { majority <- c.rejoin == nil && c.master.Quorum(ctx) == nil }() // concurrent, because both calls may time out
+	// Concurrent, because both calls may time out.
+	go func() { majority <- c.rejoin == nil && c.master.Quorum(ctx) == nil }()
 	answers := c.askMasters(ctx, c.reachable(), workload.Standing{Epoch: m.Epoch})
 	f := c.facts(answers)
-	f.Epoch, f.Majority = m.Epoch, <-majority
+	f.Epoch = m.Epoch
+	f.Majority = <-majority
 	if f.Away {
 		err = c.outlookWithoutStore(ctx, &f, &out)
 	} else {
@@ -56,7 +58,9 @@ func (c *Controller) outlookOfStore(ctx context.Context, f *Facts, out *api.Reco
 	after, otherEpoch := c.newerEpochElsewhere()
 	if after.Newer(f.Epoch) {
 		out.Epoch = after.Number + 1
-		out.Warnings = append(out.Warnings, fmt.Sprintf("epoch %s began on another master (%s): all changes made in that epoch will be lost", after, after.Reason))
+		warning := fmt.Sprintf("epoch %s began on another master (%s): all changes made in that epoch will be lost",
+			after, after.Reason)
+		out.Warnings = append(out.Warnings, warning)
 	}
 	f.Disputed = c.health.conflict() != "" || otherEpoch != ""
 	if out.Revision, out.RevisionAt = c.health.newest(); out.Revision == 0 { // not sampled yet
@@ -68,7 +72,9 @@ func (c *Controller) outlookOfStore(ctx context.Context, f *Facts, out *api.Reco
 		}
 	}
 	if c.partial() {
-		out.Warnings = append(out.Warnings, "this master was still replicating when it lost the other masters: some data may be missing, and a backup may be more complete (run `piccolo backup ls` on the subs)")
+		warning := "this master was still replicating when it lost the other masters: some data may be missing, " +
+			"and a backup may be more complete (run `piccolo backup ls` on the subs)"
+		out.Warnings = append(out.Warnings, warning)
 	}
 	return nil
 }
@@ -79,13 +85,17 @@ func (c *Controller) outlookOfSnapshot(ctx context.Context, out *api.RecoveryOut
 	left, err := c.opts.Snapshots.Newest(ctx)
 	if errors.Is(err, store.ErrNotFound) {
 		return api.Conflictf("recover: this master has not received any data yet").
-			WithHint("bring back a lost master, or run it on another surviving master; if there is none, restore a backup on a new board")
+			WithHint("bring back a lost master, or run it on another surviving master; " +
+				"if there is none, restore a backup on a new board")
 	}
 	if err != nil {
 		return err
 	}
-	out.Revision, out.RevisionAt = left.Revision, left.Time
-	out.Warnings = append(out.Warnings, fmt.Sprintf("this master's store has not received any data yet: recovery will use its snapshot of %s, and everything after revision %d will be lost", left.Time.UTC().Format(time.DateTime+" UTC"), left.Revision))
+	out.Revision = left.Revision
+	out.RevisionAt = left.Time
+	warning := fmt.Sprintf("this master's store has not received any data yet: recovery will use its snapshot of %s, "+
+		"and everything after revision %d will be lost", left.Time.UTC().Format(time.DateTime+" UTC"), left.Revision)
+	out.Warnings = append(out.Warnings, warning)
 	return nil
 }
 
@@ -100,8 +110,11 @@ func (c *Controller) outlookWithoutStore(ctx context.Context, f *Facts, out *api
 		return nil
 	}
 	f.Left = c.leftOf(remedy)
-	out.Revision, out.RevisionAt = remedy.Revision, remedy.Taken
-	out.Warnings = append(out.Warnings, fmt.Sprintf("this node is not using its store: %s; recovery will use its %s; lost: %s", c.rejoin.reason, remedy.Way, remedy.Lost))
+	out.Revision = remedy.Revision
+	out.RevisionAt = remedy.Taken
+	warning := fmt.Sprintf("this node is not using its store: %s; recovery will use its %s; lost: %s",
+		c.rejoin.reason, remedy.Way, remedy.Lost)
+	out.Warnings = append(out.Warnings, warning)
 	return nil
 }
 
@@ -110,7 +123,9 @@ func newer(answers []masterStatus, revision int64) []string {
 	var out []string
 	for _, s := range answers {
 		if s.Revision > revision {
-			out = append(out, fmt.Sprintf("the master at %s is reachable and has a newer revision (%d): recover there to lose less data", s.address, s.Revision))
+			warning := fmt.Sprintf("the master at %s is reachable and has a newer revision (%d): "+
+				"recover there to lose less data", s.address, s.Revision)
+			out = append(out, warning)
 		}
 	}
 	return out
@@ -124,10 +139,13 @@ func unknown(o api.RecoveryOutlook) []string {
 		if !m.HeardAt.IsZero() {
 			since = "since " + m.HeardAt.UTC().Format(time.DateTime+" UTC")
 		}
-		out = append(out, fmt.Sprintf("%s (%s) has not responded %s: any changes it has accepted since then will be lost, including future ones if it is still running but unreachable", m.Name, m.Address, since))
+		warning := fmt.Sprintf("%s (%s) has not responded %s: any changes it has accepted since then will be lost, "+
+			"including future ones if it is still running but unreachable", m.Name, m.Address, since)
+		out = append(out, warning)
 	}
 	if len(o.Lost) > 0 {
-		out = append(out, "if a lost master returns, it steps down, moves its data aside, and follows this node as a standby")
+		out = append(out, "if a lost master returns, it steps down, moves its data aside, "+
+			"and follows this node as a standby")
 	}
 	return out
 }
@@ -161,7 +179,8 @@ func (c *Controller) ReportStoreEvents(ctx context.Context) {
 	if c.m.Audit != nil {
 		c.master.Record(*c.m.Audit)
 		if _, err := c.opts.Dir.Change(func(m *datadir.Membership) { m.Audit = nil }); err != nil {
-			c.logger.Warn("cannot clear the pending audit entry; it will be recorded again at the next start", "error", err)
+			c.logger.Warn("cannot clear the pending audit entry; it will be recorded again at the next start",
+				"error", err)
 		}
 	}
 	if c.m.Notice == "" {
@@ -182,7 +201,8 @@ func (c *Controller) ReportStoreEvents(ctx context.Context) {
 
 // TakeOver makes this standby the active master, after the active master has reported losing data that the standby has.
 func (c *Controller) TakeOver(from string) {
-	if err := c.requestEpoch(fmt.Sprintf("%s lost its data, and %s had a newer copy", from, c.m.Name), nil); err != nil {
+	why := fmt.Sprintf("%s lost its data, and %s had a newer copy", from, c.m.Name)
+	if err := c.requestEpoch(why, nil); err != nil {
 		c.logger.Error("cannot take over from the active master", "from", from, "error", err)
 	}
 }

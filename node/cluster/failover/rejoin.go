@@ -149,7 +149,10 @@ func (r *rejoin) act(ctx context.Context, answers []masterStatus) error {
 		return r.followLeaders(ctx, f.Leaders())
 	case Rebuild:
 		_, err := r.c.opts.Dir.Change(func(m *datadir.Membership) {
-			m.Begin = &datadir.Begin{Reason: "the store files on " + m.Name + " were damaged", Process: r.c.opts.Dir.Process()}
+			m.Begin = &datadir.Begin{
+				Reason:  "the store files on " + m.Name + " were damaged",
+				Process: r.c.opts.Dir.Process(),
+			}
 		})
 		return err
 	default:
@@ -177,7 +180,8 @@ func (r *rejoin) followLeaders(ctx context.Context, lead []string) error {
 		notice += ", and the old files are in " + aside.Path
 	}
 	_, err = c.opts.Dir.Change(func(m *datadir.Membership) {
-		m.Loss = m.Damage != "" && !m.Joining // no data is missing, but an SD card that corrupted files will do so again
+		// No data is missing, but an SD card that corrupted files will do so again.
+		m.Loss = m.Damage != "" && !m.Joining
 		m.Damage = ""
 		m.Joining = false
 		m.Peers = peers

@@ -138,7 +138,8 @@ func (c *Controller) becomeMaster(ctx context.Context, m *datadir.Membership) er
 	if !m.Fixed {
 		m.Address = link.Own
 	}
-	m.APIPort, m.EtcdPeerPort = c.opts.Config.APIPort, c.opts.Config.EtcdPeerPort
+	m.APIPort = c.opts.Config.APIPort
+	m.EtcdPeerPort = c.opts.Config.EtcdPeerPort
 	csr, err := c.opts.Identity.CSR()
 	if err != nil {
 		return err
@@ -151,7 +152,8 @@ func (c *Controller) becomeMaster(ctx context.Context, m *datadir.Membership) er
 		return err
 	}
 	if peer, err := pki.CertificatePeer(c.opts.Source.Current()); err != nil || peer.Role != topology.RoleMaster {
-		return fmt.Errorf("the new certificate does not have the master role: %w", errors.Join(err, topology.ErrTransition))
+		return fmt.Errorf("the new certificate does not have the master role: %w",
+			errors.Join(err, topology.ErrTransition))
 	}
 	peerAddress := workload.HostPort(m.Address, m.EtcdPeerPort)
 	m.Peers, err = masterconn.JoinStore(ctx, c.opts.Dir, c.opts.Source, c.opts.Clock, m.Masters, peerAddress, false)
@@ -172,7 +174,8 @@ func (c *Controller) becomeSub(m *datadir.Membership) error {
 	if err != nil {
 		return err
 	}
-	chain, err := ca.SignNode(csr, pki.NodeProfile{ID: m.ID, Role: topology.RoleSub, Lifetime: c.opts.Config.CertificateLifetime})
+	profile := pki.NodeProfile{ID: m.ID, Role: topology.RoleSub, Lifetime: c.opts.Config.CertificateLifetime}
+	chain, err := ca.SignNode(csr, profile)
 	if err != nil {
 		return err
 	}

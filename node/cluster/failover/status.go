@@ -85,7 +85,8 @@ func (m *health) update(found bool, now time.Time) (lost, back bool) {
 	defer m.mu.Unlock()
 	if found {
 		back = !m.lost.IsZero()
-		m.lost, m.misses = time.Time{}, 0
+		m.lost = time.Time{}
+		m.misses = 0
 		return false, back
 	}
 	m.misses++
@@ -132,7 +133,10 @@ func (c *Controller) checkMajority(ctx context.Context) bool {
 func (c *Controller) lostMasters() []api.LostMaster {
 	out := []api.LostMaster{}
 	for _, n := range c.opts.Node.View().Nodes {
-		if n.Role != topology.RoleMaster || n.ID == c.m.ID || n.Status == topology.StatusPending || n.Status == topology.StatusTerminating {
+		if n.Role != topology.RoleMaster ||
+			n.ID == c.m.ID ||
+			n.Status == topology.StatusPending ||
+			n.Status == topology.StatusTerminating {
 			continue
 		}
 		if at, now := c.opts.Node.LastHeard(n.ID); !now {

@@ -159,7 +159,8 @@ func (l *Links) Leave(ctx context.Context) error {
 	link := l.current.Load()
 	if link == nil {
 		return api.Unavailablef("cannot leave the cluster: no master is reachable").
-			WithHint("ask an administrator to run `piccolo node rm %s`, then run `systemctl stop piccolo && piccolo reset` on this node", l.opts.Member.Name)
+			WithHint("ask an administrator to run `piccolo node rm %s`, "+
+				"then run `systemctl stop piccolo && piccolo reset` on this node", l.opts.Member.Name)
 	}
 	return link.Leave(ctx, l.opts.Member.ID)
 }
@@ -170,7 +171,9 @@ type uplink struct {
 	links *Links
 }
 
-func (a *uplink) Attach(ctx context.Context, h workload.Hello, notice func(workload.Notice), answers <-chan workload.Answer) error {
+func (a *uplink) Attach(
+	ctx context.Context, h workload.Hello, notice func(workload.Notice), answers <-chan workload.Answer,
+) error {
 	watching, cancel := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	watch.Go(func() {

@@ -40,7 +40,9 @@ type Peers struct {
 
 // NewPeers returns a Peers. It does not connect. status checks a newly connected master and returns an error if it must
 // not be followed. clocks compares clocks with a followed master until its context is done.
-func NewPeers(links *Links, status func(context.Context, *client.Agent) error, clocks func(context.Context, *client.Agent)) *Peers {
+func NewPeers(
+	links *Links, status func(context.Context, *client.Agent) error, clocks func(context.Context, *client.Agent),
+) *Peers {
 	return &Peers{
 		links:   links,
 		status:  status,
@@ -111,7 +113,8 @@ func (p *Peers) Run(ctx context.Context, to Listener) error {
 // follow keeps reconnecting to one master until ctx is done.
 func (p *Peers) follow(ctx context.Context, id, address string, to Listener) {
 	pause := backoff.NewExponentialBackOff()
-	pause.InitialInterval, pause.MaxInterval = 100*time.Millisecond, 2*time.Second
+	pause.InitialInterval = 100 * time.Millisecond
+	pause.MaxInterval = 2 * time.Second
 	for {
 		began := time.Now()
 		err := p.once(ctx, id, address, to)

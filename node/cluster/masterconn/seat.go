@@ -25,7 +25,15 @@ const (
 
 // JoinStore fetches the masters' secrets and adds this node to the store. The node must have a master certificate. It
 // returns the peer addresses of the other masters. lost means that the node was a member before and has lost its data.
-func JoinStore(ctx context.Context, dir *datadir.Dir, source *pki.Source, clock *pki.Clock, masters []string, own string, lost bool) ([]string, error) {
+func JoinStore(
+	ctx context.Context,
+	dir *datadir.Dir,
+	source *pki.Source,
+	clock *pki.Clock,
+	masters []string,
+	own string,
+	lost bool,
+) ([]string, error) {
 	if _, err := netip.ParseAddrPort(own); err != nil {
 		return nil, fmt.Errorf("invalid store peer address: %w", err)
 	}
@@ -37,7 +45,10 @@ func JoinStore(ctx context.Context, dir *datadir.Dir, source *pki.Source, clock 
 	if err != nil {
 		return nil, fmt.Errorf("fetch the masters' secrets: %w", err)
 	}
-	if err := errors.Join(dir.Write(pki.CAKeyFile, secrets.CAKey), dir.Write(datadir.StoreKeyFile, secrets.StoreKey)); err != nil {
+	if err := errors.Join(
+		dir.Write(pki.CAKeyFile, secrets.CAKey),
+		dir.Write(datadir.StoreKeyFile, secrets.StoreKey),
+	); err != nil {
 		return nil, err
 	}
 	if _, err := pki.LoadCA(dir.Path(), clock); err != nil {
@@ -62,7 +73,13 @@ func Secrets(dir *datadir.Dir) (s workload.Secrets, err error) {
 }
 
 // ask tries call on each master in turn, with backoff, until it succeeds. Some calls succeed only on the leader.
-func ask[T any](ctx context.Context, source *pki.Source, clock *pki.Clock, masters []string, call func(context.Context, *client.Agent) (T, error)) (T, error) {
+func ask[T any](
+	ctx context.Context,
+	source *pki.Source,
+	clock *pki.Clock,
+	masters []string,
+	call func(context.Context, *client.Agent) (T, error),
+) (T, error) {
 	config, err := pki.ClientTLS(pki.ClientOptions{Source: source, Clock: clock})
 	if err != nil {
 		return *new(T), err

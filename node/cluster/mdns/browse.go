@@ -142,8 +142,10 @@ const (
 // question returns the query packet for masters.
 func question(id uint16) ([]byte, error) {
 	m := dnsmessage.Message{
-		Header:    dnsmessage.Header{ID: id},
-		Questions: []dnsmessage.Question{{Name: nameOf(browsed), Type: dnsmessage.TypePTR, Class: dnsmessage.ClassINET | unicast}},
+		Header: dnsmessage.Header{ID: id},
+		Questions: []dnsmessage.Question{
+			{Name: nameOf(browsed), Type: dnsmessage.TypePTR, Class: dnsmessage.ClassINET | unicast},
+		},
 	}
 	return m.Pack()
 }
@@ -173,7 +175,9 @@ func answer(packet []byte, id uint16) []Master {
 }
 
 // read reads up to *budget records from one section.
-func (r records) read(budget *int, next func() (dnsmessage.ResourceHeader, error), skip func() error, p *dnsmessage.Parser) {
+func (r records) read(
+	budget *int, next func() (dnsmessage.ResourceHeader, error), skip func() error, p *dnsmessage.Parser,
+) {
 	for ; *budget > 0; *budget-- {
 		h, err := next()
 		if err != nil {

@@ -94,7 +94,10 @@ func listenGroup(group net.IP, index int) (net.PacketConn, error) {
 	}
 	file := os.NewFile(uintptr(fd), "mdns")
 	defer file.Close()
-	if err := errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, at)); err != nil {
+	if err := errors.Join(
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
+		unix.Bind(fd, at),
+	); err != nil {
 		return nil, fmt.Errorf("listen on %s, port %d: %w", group, mdnsPort, err)
 	}
 	return net.FilePacketConn(file)

@@ -46,7 +46,8 @@ func (m Master) Of(fingerprint string) bool {
 func (m Master) address() netip.Addr { return m.API.Addr() }
 
 func (m Master) validate() error {
-	if m.ID == "" || len(m.ID) > 63 || strings.ContainsFunc(m.ID, func(r rune) bool { return !lowerDigit(r) && r != '-' }) {
+	forbidden := func(r rune) bool { return !lowerDigit(r) && r != '-' }
+	if m.ID == "" || len(m.ID) > 63 || strings.ContainsFunc(m.ID, forbidden) {
 		return fmt.Errorf("%w: node id %.70q", ErrInvalid, m.ID)
 	}
 	notHex := func(r rune) bool { return !strings.ContainsRune("0123456789abcdef", r) }

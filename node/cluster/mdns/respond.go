@@ -313,7 +313,8 @@ func (z hostZone) isKnown(topic, []dnsmessage.Resource) bool { return false }
 
 func (z hostZone) message(about topic, ttl uint32) dnsmessage.Message {
 	name := z.names[about-1] + "."
-	return response([]dnsmessage.Resource{addressRecord(name, z.address, ttl)}, []dnsmessage.Resource{noOtherAddress(name, ttl)})
+	answers := []dnsmessage.Resource{addressRecord(name, z.address, ttl)}
+	return response(answers, []dnsmessage.Resource{noOtherAddress(name, ttl)})
 }
 
 // noOtherAddress returns an NSEC record stating that name has only an IPv4 address, so that clients do not wait for an

@@ -72,7 +72,8 @@ func (m *Mesh) Move(to netip.Addr) error {
 			return fmt.Errorf("move gossip %s to %s: %w", what, to, err)
 		}
 	}
-	m.at, m.next = to, next
+	m.at = to
+	m.next = next
 	wake.Up(m.moved)
 	return nil
 }
@@ -128,7 +129,8 @@ func (m *Mesh) switchOver() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.next != nil {
-		m.now, m.next = m.next, nil
+		m.now = m.next
+		m.next = nil
 		m.replace()
 		m.replaced, m.replace = context.WithCancel(context.Background())
 	}
@@ -138,7 +140,8 @@ func (m *Mesh) switchOver() {
 func (m *Mesh) Follow(ctx context.Context, f func(gossip.Event)) error {
 	for ctx.Err() == nil {
 		m.mu.Lock()
-		now, replaced := m.now, m.replaced
+		now := m.now
+		replaced := m.replaced
 		m.mu.Unlock()
 		once, cancel := context.WithCancel(ctx)
 		stop := context.AfterFunc(replaced, cancel)

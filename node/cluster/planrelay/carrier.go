@@ -143,7 +143,8 @@ func (c *Carrier) Run(ctx context.Context) error {
 		c.opts.Logger.Warn("cannot load some of the plans cached for other nodes", "error", err)
 	}
 	c.count()
-	ask, save := time.NewTimer(0), time.NewTimer(saveAfter)
+	ask := time.NewTimer(0)
+	save := time.NewTimer(saveAfter)
 	defer ask.Stop()
 	defer save.Stop()
 	for {

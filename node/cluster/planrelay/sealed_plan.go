@@ -50,7 +50,9 @@ type content struct {
 
 // Write encrypts p with key, signs it as the master by, and returns the encoded sealed plan. It returns pki.ErrWrongKey
 // if key is not the public key of the plan's node. format is that of the node.
-func Write(by *pki.Identity, key []byte, format int, epoch workload.Epoch, p workload.Plan, now time.Time) ([]byte, error) {
+func Write(
+	by *pki.Identity, key []byte, format int, epoch workload.Epoch, p workload.Plan, now time.Time,
+) ([]byte, error) {
 	p, compressed := split.Compress(p, format)
 	inner, err := json.Marshal(content{Epoch: epoch, Plan: p})
 	if err != nil {
