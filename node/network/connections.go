@@ -207,7 +207,8 @@ func (r review) udpTargets() map[int]udpTarget {
 // staleUDP reports whether a UDP flow to a service or a published port no longer reaches a current instance. A steady
 // sender would keep such an entry alive forever.
 func (r review) staleUDP(f flow, targets map[int]udpTarget, local []netip.Addr) bool {
-	to, port := f.dialed.Addr(), int(f.dialed.Port())
+	to := f.dialed.Addr()
+	port := int(f.dialed.Port())
 	if r.gone[f.client.Addr()] { // the instance initiated the flow
 		return true
 	}
@@ -238,7 +239,9 @@ func (r review) staleUDP(f flow, targets map[int]udpTarget, local []netip.Addr) 
 
 func (r review) isEndpoint(v workload.NetworkService, a netip.Addr) bool {
 	return slices.ContainsFunc(v.Endpoints, func(e workload.Endpoint) bool {
-		return slices.ContainsFunc(v.Networks, func(n workload.ServiceNetwork) bool { return r.Network.Address(e, n.Number) == a })
+		return slices.ContainsFunc(v.Networks, func(n workload.ServiceNetwork) bool {
+			return r.Network.Address(e, n.Number) == a
+		})
 	})
 }
 

@@ -127,7 +127,8 @@ func (k *kernel) connect(ctx context.Context, s rules.State) (changed bool, err 
 	peers := k.peers(s)
 	if k.tunnel != nil {
 		link, err := netlink.LinkByName(rules.Tunnel)
-		if err == nil && link.Attrs().Flags&net.FlagUp != 0 && reflect.DeepEqual(peers, k.others) { // reconfiguring drops packets in flight
+		// Reconfiguring drops packets in flight.
+		if err == nil && link.Attrs().Flags&net.FlagUp != 0 && reflect.DeepEqual(peers, k.others) {
 			return false, k.tunnel.FitMTU()
 		}
 		if err == nil {
@@ -139,12 +140,14 @@ func (k *kernel) connect(ctx context.Context, s rules.State) (changed bool, err 
 		}
 		k.opts.Logger.Warn("recreating the tunnel", "error", err)
 		_ = k.tunnel.Close() // closes only the control connection
-		k.tunnel, k.others = nil, nil
+		k.tunnel = nil
+		k.others = nil
 	}
 	if err := k.opts.Forward(); err != nil {
 		return false, err
 	}
-	t, err := tunnel.Open(ctx, rules.Tunnel, k.opts.Key, k.opts.Port, func() error { return k.opts.StartTunnel(rules.Tunnel) })
+	start := func() error { return k.opts.StartTunnel(rules.Tunnel) }
+	t, err := tunnel.Open(ctx, rules.Tunnel, k.opts.Key, k.opts.Port, start)
 	if err != nil {
 		return false, err
 	}
@@ -242,7 +245,8 @@ func (k *kernel) peers(s rules.State) []tunnel.Peer {
 		p := tunnel.Peer{Key: wgtypes.Key(n.Key)}
 		if a := k.opts.Address(n.ID); a.IsValid() {
 			p.Endpoint = a
-			if routes, err := netlink.RouteGet(a.Addr().AsSlice()); k.opts.Behind() || err == nil && len(routes) > 0 && routes[0].Gw != nil {
+			routes, err := netlink.RouteGet(a.Addr().AsSlice())
+			if k.opts.Behind() || err == nil && len(routes) > 0 && routes[0].Gw != nil {
 				p.KeepAlive = keepAlive
 			}
 		}
@@ -266,7 +270,8 @@ func (k *kernel) peers(s rules.State) []tunnel.Peer {
 // would trigger another network check.
 func setAddress(link netlink.Link, address *net.IPNet) error {
 	have, err := netlink.AddrList(link, unix.AF_INET)
-	if err != nil || slices.ContainsFunc(have, func(a netlink.Addr) bool { return a.IPNet.String() == address.String() }) {
+	isAddress := func(a netlink.Addr) bool { return a.IPNet.String() == address.String() }
+	if err != nil || slices.ContainsFunc(have, isAddress) {
 		return err
 	}
 	return netlink.AddrReplace(link, &netlink.Addr{IPNet: address})
@@ -329,7 +334,8 @@ func firewalld(ctx context.Context, method string) error {
 	}
 	defer bus.Close()
 	const name = "org.fedoraproject.FirewallD1"
-	err = bus.Object(name, "/org/fedoraproject/FirewallD1").CallWithContext(ctx, name+".zone."+method, dbus.FlagNoAutoStart, "trusted", rules.Tunnel).Err
+	service := bus.Object(name, "/org/fedoraproject/FirewallD1")
+	err = service.CallWithContext(ctx, name+".zone."+method, dbus.FlagNoAutoStart, "trusted", rules.Tunnel).Err
 	if err != nil && !strings.Contains(err.Error(), "ALREADY_") { // already in a zone
 		return fmt.Errorf("cannot allow container traffic in firewalld: %w", err)
 	}

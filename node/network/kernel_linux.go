@@ -40,7 +40,8 @@ func (k *kernel) routes(s rules.State) error {
 			}
 		}
 	}
-	there, err := netlink.RouteListFiltered(unix.AF_INET, &netlink.Route{LinkIndex: link.Attrs().Index}, netlink.RT_FILTER_OIF)
+	onLink := &netlink.Route{LinkIndex: link.Attrs().Index}
+	there, err := netlink.RouteListFiltered(unix.AF_INET, onLink, netlink.RT_FILTER_OIF)
 	if err != nil {
 		return fmt.Errorf("cannot list the routes of %s: %w", rules.Tunnel, err)
 	}
@@ -56,15 +57,16 @@ func (k *kernel) routes(s rules.State) error {
 		if slices.ContainsFunc(there, func(r netlink.Route) bool { return r.Dst.String() == to }) {
 			continue
 		}
-		if err := netlink.RouteReplace(&netlink.Route{LinkIndex: via.Attrs().Index, Dst: dst, Src: own.AsSlice(), Scope: unix.RT_SCOPE_LINK}); err != nil {
+		route := &netlink.Route{LinkIndex: via.Attrs().Index, Dst: dst, Src: own.AsSlice(), Scope: unix.RT_SCOPE_LINK}
+		if err := netlink.RouteReplace(route); err != nil {
 			return fmt.Errorf("cannot add the route to %s: %w", to, err)
 		}
 	}
 	return nil
 }
 
-// restoreLocalRoute adds the route that the kernel creates with an address, if other software has removed it. Without it,
-// the address receives nothing, and the kernel refuses it as the source of a route.
+// restoreLocalRoute adds the route that the kernel creates with an address, if other software has removed it. Without
+// it, the address receives nothing, and the kernel refuses it as the source of a route.
 func restoreLocalRoute(link netlink.Link, own netip.Addr) error {
 	err := netlink.RouteAdd(&netlink.Route{
 		LinkIndex: link.Attrs().Index,
@@ -89,8 +91,9 @@ func forget(match func(flow) bool) error {
 	return nil
 }
 
-// resolveNeighbors makes the kernel ask for the MAC addresses of new containers now. It repeats a request that came too early
-// only after a second. And where a service sets mac_address, the previous container at an address may have had another one.
+// resolveNeighbors makes the kernel ask for the MAC addresses of new containers now. It repeats a request
+// that came too early only after a second. And where a service sets mac_address, the previous container at
+// an address may have had another one.
 func resolveNeighbors(addresses []netip.Addr) error {
 	if len(addresses) == 0 {
 		return nil
@@ -159,7 +162,9 @@ func (c segment) send() error {
 	}
 	set(unix.SOL_TCP, unix.TCP_REPAIR, 0)
 	set(unix.SOL_TCP, unix.TCP_REPAIR, 1) // close without sending FIN or RST
-	if errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.EADDRNOTAVAIL) {
+	if errors.Is(err, syscall.ENETUNREACH) ||
+		errors.Is(err, syscall.EHOSTUNREACH) ||
+		errors.Is(err, syscall.EADDRNOTAVAIL) {
 		return nil // that end is gone, or another socket uses these ports
 	}
 	return err

@@ -71,7 +71,12 @@ type Network struct {
 
 // New returns a Network. Call Run to start it.
 func New(o Options) *Network {
-	return &Network{opts: o, wake: make(chan struct{}, 1), inspections: make(chan func(*kernel)), reset: map[string]bool{}}
+	return &Network{
+		opts:        o,
+		wake:        make(chan struct{}, 1),
+		inspections: make(chan func(*kernel)),
+		reset:       map[string]bool{},
+	}
 }
 
 func (n *Network) change(f func()) {
@@ -96,7 +101,8 @@ func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.In
 		}
 		n.plan = *plan
 		for _, other := range plan.Nodes { // the mesh does not report the loss of a node that it has never seen
-			if other.Slot != plan.Slot && !slices.ContainsFunc(before, func(b workload.NetworkNode) bool { return b.ID == other.ID }) {
+			sameNode := func(b workload.NetworkNode) bool { return b.ID == other.ID }
+			if other.Slot != plan.Slot && !slices.ContainsFunc(before, sameNode) {
 				n.opts.Endpoints.Suspect(other.ID)
 			}
 		}
@@ -107,15 +113,26 @@ func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.In
 				}
 			}
 			if i.Host > 0 {
-				n.local = append(n.local, rules.Container{App: i.App, Host: i.Host, Networks: i.ClusterNetworks(), Instance: &i})
+				n.local = append(n.local, rules.Container{
+					App:      i.App,
+					Host:     i.Host,
+					Networks: i.ClusterNetworks(),
+					Instance: &i,
+				})
 			}
 		}
 		for v, e := range plan.Unplanned(instances) { // a container that runs until its replacement can start
 			ofService := func(c rules.Container) bool { return c.App == v.App && c.Instance.Service == v.Name }
 			if at := slices.IndexFunc(n.local, ofService); at >= 0 && e.Host > 0 {
 				i := *n.local[at].Instance
-				i.ID, i.Host = e.Instance, e.Host
-				n.local = append(n.local, rules.Container{App: i.App, Host: i.Host, Networks: i.ClusterNetworks(), Instance: &i})
+				i.ID = e.Instance
+				i.Host = e.Host
+				n.local = append(n.local, rules.Container{
+					App:      i.App,
+					Host:     i.Host,
+					Networks: i.ClusterNetworks(),
+					Instance: &i,
+				})
 			}
 		}
 		n.leaving = slices.DeleteFunc(containers, n.superseded)
@@ -141,8 +158,8 @@ func (n *Network) containers() []rules.Container {
 	return all
 }
 
-// Meets reports whether another node has announced an instance that satisfies a dependency of app. It is also true for a
-// service outside the cluster network, about which nothing is known.
+// Meets reports whether another node has announced an instance that satisfies a dependency of app. It is also true for
+// a service outside the cluster network, about which nothing is known.
 func (n *Network) Meets(app string, d workload.Dependency) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -293,7 +310,8 @@ func (n *Network) Run(ctx context.Context) error {
 		k.reset(s, reset)
 		if err := k.apply(ctx, s); err != nil && ctx.Err() == nil {
 			pause := wait.NextBackOff()
-			n.opts.Logger.Error("cannot configure the cluster network", "error", err, "again_in", pause.Round(time.Second))
+			n.opts.Logger.Error("cannot configure the cluster network",
+				"error", err, "again_in", pause.Round(time.Second))
 			again = time.After(pause)
 			failingSince = cmp.Or(failingSince, time.Now())
 			if !reported && time.Since(failingSince) >= failureDelay {
@@ -305,7 +323,8 @@ func (n *Network) Run(ctx context.Context) error {
 		if reported {
 			n.opts.OnFailure(nil)
 		}
-		failingSince, reported = time.Time{}, false
+		failingSince = time.Time{}
+		reported = false
 		wait.Reset()
 		switch {
 		case len(k.conns.probes) > 0:
@@ -345,7 +364,9 @@ func (k *kernel) publish(s rules.State) rules.State {
 			still = append(still, p)
 		}
 	}
-	lean.SortFunc(still, func(a, b ports.Port) int { return cmp.Or(a.Number-b.Number, strings.Compare(a.Protocol, b.Protocol)) })
+	lean.SortFunc(still, func(a, b ports.Port) int {
+		return cmp.Or(a.Number-b.Number, strings.Compare(a.Protocol, b.Protocol))
+	})
 	k.opts.OnPortsTaken(still)
 	if len(k.taken) == 0 {
 		return s

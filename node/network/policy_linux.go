@@ -33,7 +33,8 @@ func addRoutingRule(r netip.Prefix) error {
 	rule.Table = unix.RT_TABLE_MAIN
 	rule.Dst = ipNet(r)
 	own, err := routingRules()
-	if err == nil && !slices.ContainsFunc(own, func(o netlink.Rule) bool { return o.Dst.String() == rule.Dst.String() }) {
+	sameDestination := func(o netlink.Rule) bool { return o.Dst.String() == rule.Dst.String() }
+	if err == nil && !slices.ContainsFunc(own, sameDestination) {
 		err = netlink.RuleAdd(rule)
 	}
 	if err != nil && !errors.Is(err, unix.EOPNOTSUPP) { // a kernel with one routing table needs no rule
@@ -48,7 +49,8 @@ func routingRules() ([]netlink.Rule, error) {
 	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) {
 		return nil, nil
 	}
-	return slices.DeleteFunc(all, func(r netlink.Rule) bool { return r.Priority != rulePriority || r.Protocol != ruleProtocol }), err
+	foreign := func(r netlink.Rule) bool { return r.Priority != rulePriority || r.Protocol != ruleProtocol }
+	return slices.DeleteFunc(all, foreign), err
 }
 
 // lacksRoutingRule reports whether a rule of preferMainTable is missing in a kernel that supports rules.
@@ -86,7 +88,8 @@ func Diverted() string {
 			return fmt.Sprintf("packets for cluster subnet %s are rejected: %v", r.Dst, err)
 		}
 		if len(used) > 0 && used[0].LinkIndex != r.LinkIndex {
-			return fmt.Sprintf("packets for cluster subnet %s use routing table %d and bypass %s", r.Dst, used[0].Table, rules.Tunnel)
+			return fmt.Sprintf("packets for cluster subnet %s use routing table %d and bypass %s",
+				r.Dst, used[0].Table, rules.Tunnel)
 		}
 	}
 	return ""

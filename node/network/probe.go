@@ -45,8 +45,10 @@ func Knock(ctx context.Context, plan workload.ClusterNetwork, node string) bool 
 	if at < 0 {
 		return false
 	}
-	dialer := net.Dialer{Timeout: knockTime, LocalAddr: &net.TCPAddr{IP: plan.Range.Node(plan.Slot).AsSlice()}} // fails without the tunnel
-	c, err := dialer.DialContext(ctx, "tcp", netip.AddrPortFrom(plan.Range.Node(plan.Nodes[at].Slot), NamesPort).String())
+	// Dialing from this address fails without the tunnel.
+	dialer := net.Dialer{Timeout: knockTime, LocalAddr: &net.TCPAddr{IP: plan.Range.Node(plan.Slot).AsSlice()}}
+	nameServer := netip.AddrPortFrom(plan.Range.Node(plan.Nodes[at].Slot), NamesPort)
+	c, err := dialer.DialContext(ctx, "tcp", nameServer.String())
 	if err != nil {
 		return errors.Is(err, unix.ECONNREFUSED)
 	}
@@ -81,7 +83,8 @@ func probe(ctx context.Context, to netip.AddrPort) Passage {
 		_ = c.SetReadDeadline(sent[id].Add(wait)) // the socket is open
 		for len(trips) < probes {
 			_, err := c.Read(answer)
-			if errors.Is(err, unix.ECONNREFUSED) { // the kernel responds but the daemon is down; such ICMP errors are rate-limited
+			if errors.Is(err, unix.ECONNREFUSED) {
+				// The kernel responds but the daemon is down; such ICMP errors are rate-limited.
 				return Passage{RoundTrip: time.Since(sent[id])}
 			}
 			if err != nil {

@@ -25,7 +25,8 @@ const namesTable = rules.Name + "_names"
 // diversion redirects the DNS queries that containers send to their gateway from Podman's resolver to this one. The
 // kernel removes an owned table when its owner exits, so Podman's resolver takes over when this process is gone. It is
 // one line because `nft -i` runs each line separately.
-const diversion = `table inet ` + namesTable + ` { flags owner; chain prerouting { type nat hook prerouting priority dstnat - 20; ` +
+const diversion = `table inet ` + namesTable + ` { flags owner; ` +
+	`chain prerouting { type nat hook prerouting priority dstnat - 20; ` +
 	`ip saddr %[1]s ip daddr %[1]s fib daddr type local meta l4proto { tcp, udp } th dport 53 dnat ip to %[2]s; }; }
 `
 
@@ -68,7 +69,8 @@ func (r *resolver) set(ctx context.Context, s rules.State) error {
 	running.Go(func() {
 		defer cancel()
 		if err := r.server.Run(ctx, at); err != nil {
-			r.logger.Error("DNS server failed: containers resolve only the services that existed when they were created", "error", err)
+			r.logger.Error("DNS server failed: "+
+				"containers resolve only the services that existed when they were created", "error", err)
 		}
 	})
 	running.Go(func() {
@@ -86,7 +88,8 @@ func (r *resolver) set(ctx context.Context, s rules.State) error {
 	}
 	if err != nil {
 		r.close()
-		return fmt.Errorf("cannot redirect container DNS queries: %w; containers resolve only the services that existed when they were created", err)
+		return fmt.Errorf("cannot redirect container DNS queries: %w; "+
+			"containers resolve only the services that existed when they were created", err)
 	}
 	return nil
 }

@@ -14,8 +14,8 @@ import (
 const (
 	// Kind is the first byte of the message that offers an address to another node. The address follows.
 	Kind = 'h'
-	// offerTimeout limits the time to drain and to send all offers, so that shutdown does not wait for a lost node. It is
-	// also the time after which a client repeats its connection request.
+	// offerTimeout limits the time to drain and to send all offers, so that shutdown does not wait for a lost node. It
+	// is also the time after which a client repeats its connection request.
 	offerTimeout = time.Second
 	// overlap is how long a node keeps an address after offering it, so that clients always reach one of the two nodes.
 	overlap = 300 * time.Millisecond
@@ -65,7 +65,8 @@ func successor(plan workload.ClusterNetwork, a workload.SharedAddress, hears fun
 // release, takes over once this node has left the mesh.
 func (m *Manager) handOver(ctx context.Context) error {
 	m.mu.Lock()
-	plan, held := m.plan, m.assigned
+	plan := m.plan
+	held := m.assigned
 	m.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, offerTimeout)
 	defer cancel()
@@ -102,7 +103,8 @@ func (m *Manager) handOver(ctx context.Context) error {
 	return errors.Join(append(errs, err)...)
 }
 
-// forgetOffers drops the offers that the plan has confirmed, that have expired, or whose address this node does not hold.
+// forgetOffers drops the offers that the plan has confirmed, that have expired, or whose address this node
+// does not hold.
 func (m *Manager) forgetOffers(s observed) {
 	for a, until := range m.kept {
 		confirmed := slices.ContainsFunc(s.plan.Addresses, func(x workload.SharedAddress) bool {

@@ -38,7 +38,8 @@ func shared(a netip.Addr) (netlink.Link, *netlink.Addr, error) {
 func assign(a netip.Addr) error {
 	lo, addr, err := shared(a)
 	if err == nil {
-		addr.ValidLft, addr.PreferedLft = int(life/time.Second), int(life/time.Second)
+		addr.ValidLft = int(life / time.Second)
+		addr.PreferedLft = int(life / time.Second)
 		err = netlink.AddrReplace(lo, addr)
 	}
 	if err != nil {
@@ -168,5 +169,6 @@ func announce(l netmon.LAN, a netip.Addr) error {
 			return resolve(l, a, n)
 		}
 	}
-	return fmt.Errorf("cannot announce %s: every address in %s is in use, so other machines will notice the move late", a, l)
+	return fmt.Errorf("cannot announce %s: every address in %s is in use, so other machines will notice the move late",
+		a, l)
 }

@@ -20,8 +20,8 @@ import (
 const (
 	// renewAfter gives a busy machine two more chances to renew an address before it expires.
 	renewAfter = life / 3
-	// waitAgain is the interval between probes of an address that is in use. After conflictTimeout, when a dead daemon's
-	// address would have expired, the interval is waitLonger.
+	// waitAgain is the interval between probes of an address that is in use. After conflictTimeout, when a dead
+	// daemon's address would have expired, the interval is waitLonger.
 	waitAgain, waitLonger = 500 * time.Millisecond, 10 * time.Second
 	conflictTimeout       = 2 * life
 	// takeoverProbes is the number of probes before a takeover, while clients are waiting. addProbes is the number
@@ -145,9 +145,16 @@ type observed struct {
 func (m *Manager) decide(s observed, a workload.SharedAddress, answer Answer) Step {
 	_, near := findLAN(s.lans, a.Address)
 	return Decide(Facts{
-		Nodes: a.Nodes, Self: s.plan.Slot, OnLAN: near, Has: s.have[a.Address], Answer: answer, Offered: !m.kept[a.Address].IsZero(),
+		Nodes:   a.Nodes,
+		Self:    s.plan.Slot,
+		OnLAN:   near,
+		Has:     s.have[a.Address],
+		Answer:  answer,
+		Offered: !m.kept[a.Address].IsZero(),
 		Hears: func(slot int) bool {
-			return slices.ContainsFunc(s.plan.Nodes, func(n workload.NetworkNode) bool { return n.Slot == slot && m.opts.Hears(n.ID) })
+			return slices.ContainsFunc(s.plan.Nodes, func(n workload.NetworkNode) bool {
+				return n.Slot == slot && m.opts.Hears(n.ID)
+			})
 		},
 	})
 }
@@ -196,7 +203,8 @@ func (m *Manager) renew(s observed, rejoined bool) error {
 	var errs []error
 	for a := range maps.Clone(s.have) {
 		wanted := workload.SharedAddress{Address: a}
-		if i := slices.IndexFunc(s.plan.Addresses, func(x workload.SharedAddress) bool { return x.Address == a }); i >= 0 {
+		sameAddress := func(x workload.SharedAddress) bool { return x.Address == a }
+		if i := slices.IndexFunc(s.plan.Addresses, sameAddress); i >= 0 {
 			wanted = s.plan.Addresses[i]
 		}
 		if m.decide(s, wanted, Unknown) == Release {
@@ -215,7 +223,9 @@ func (m *Manager) renew(s observed, rejoined bool) error {
 }
 
 // assignFree probes the addresses that this node should hold and assigns those that are free.
-func (m *Manager) assignFree(ctx context.Context, s observed, waits map[netip.Addr]*wait) (again time.Duration, err error) {
+func (m *Manager) assignFree(
+	ctx context.Context, s observed, waits map[netip.Addr]*wait,
+) (again time.Duration, err error) {
 	where := map[netip.Addr]netmon.LAN{}
 	for _, a := range s.plan.Addresses {
 		if m.decide(s, a, Unknown) == Probe {
@@ -253,7 +263,8 @@ func (m *Manager) assignFree(ctx context.Context, s observed, waits map[netip.Ad
 			again = waitLonger
 			if !w.reported {
 				w.reported = true
-				m.opts.Logger.Warn("cluster address is in use by another machine", "address", a.Address, "hardware", taken[a.Address])
+				m.opts.Logger.Warn("cluster address is in use by another machine",
+					"address", a.Address, "hardware", taken[a.Address])
 			}
 		case Assign:
 			errs = append(errs, m.claim(s, a.Address))

@@ -468,7 +468,8 @@ func (r report) sign(by *pki.Identity) ([]byte, error) {
 func verify(ca *x509.Certificate, message []byte) (report, error) {
 	var signed signedReport
 	var r report
-	if len(message) == 0 || message[0] != Kind || len(message) > maxMessage || json.Unmarshal(message[1:], &signed) != nil {
+	if len(message) == 0 || message[0] != Kind || len(message) > maxMessage ||
+		json.Unmarshal(message[1:], &signed) != nil {
 		return r, errInvalid
 	}
 	peer, err := pki.VerifyNode(ca, signed.Certificate, purpose, signed.Report, signed.Signature)

@@ -41,7 +41,12 @@ type Server struct {
 
 // NewServer returns a Server. It fails all queries until Set is called.
 func NewServer(logger *slog.Logger) *Server {
-	return &Server{logger: logger, waiting: make(chan struct{}, maxConcurrent), upstream: upstream{stagger: stagger}, board: boardConf}
+	return &Server{
+		logger:   logger,
+		waiting:  make(chan struct{}, maxConcurrent),
+		upstream: upstream{stagger: stagger},
+		board:    boardConf,
+	}
 }
 
 // Set replaces the server's records.
@@ -174,7 +179,15 @@ func (s *Server) answer(ctx context.Context, network string, packet []byte, from
 }
 
 // forward sends a query to the container's own name servers, or to the host's if it has none.
-func (s *Server) forward(ctx context.Context, network string, h dnsmessage.Header, q dnsmessage.Question, packet []byte, table *Table, from netip.Addr) []byte {
+func (s *Server) forward(
+	ctx context.Context,
+	network string,
+	h dnsmessage.Header,
+	q dnsmessage.Question,
+	packet []byte,
+	table *Table,
+	from netip.Addr,
+) []byte {
 	conf := s.board()
 	if own, chosen := table.servers(from); chosen {
 		conf.servers = own

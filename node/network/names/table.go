@@ -126,7 +126,9 @@ func (t *Table) Inside(from netip.Addr) bool {
 		if !use.Cluster {
 			return !own.Internal
 		}
-		return slices.ContainsFunc(t.state.Network.Networks, func(n workload.AppNetwork) bool { return n.Number == own.Number && !n.Internal })
+		return slices.ContainsFunc(t.state.Network.Networks, func(n workload.AppNetwork) bool {
+			return n.Number == own.Number && !n.Internal
+		})
 	})
 }
 

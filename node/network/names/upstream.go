@@ -69,7 +69,9 @@ func (u *upstream) order(servers []string) []string {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	maps.DeleteFunc(u.demoted, func(_ string, at time.Time) bool { return time.Since(at) > demotion })
-	return lean.SortedStableFunc(slices.Values(servers), func(a, b string) int { return u.demoted[a].Compare(u.demoted[b]) })
+	return lean.SortedStableFunc(slices.Values(servers), func(a, b string) int {
+		return u.demoted[a].Compare(u.demoted[b])
+	})
 }
 
 func (u *upstream) demote(server string) {
@@ -136,7 +138,9 @@ func declines(answer []byte) bool {
 
 // search resolves a name without a dot as the host would: with each search domain, then without one. If no server
 // responds it returns NXDOMAIN, so that a mistyped service name fails the same way with or without a LAN.
-func (u *upstream) search(ctx context.Context, network string, conf resolvConf, h dnsmessage.Header, q dnsmessage.Question) []byte {
+func (u *upstream) search(
+	ctx context.Context, network string, conf resolvConf, h dnsmessage.Header, q dnsmessage.Question,
+) []byte {
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 	code := dnsmessage.RCodeNameError
@@ -146,7 +150,11 @@ func (u *upstream) search(ctx context.Context, network string, conf resolvConf, 
 		if full.Name, err = dnsmessage.NewName(strings.TrimSuffix(q.Name.String()+domain, ".") + "."); err != nil {
 			continue
 		}
-		query, err := (&dnsmessage.Message{Header: dnsmessage.Header{ID: h.ID, RecursionDesired: true}, Questions: []dnsmessage.Question{full}}).Pack()
+		request := dnsmessage.Message{
+			Header:    dnsmessage.Header{ID: h.ID, RecursionDesired: true},
+			Questions: []dnsmessage.Question{full},
+		}
+		query, err := request.Pack()
 		if err != nil {
 			continue
 		}

@@ -28,8 +28,10 @@ func (p *Paths) Links(ctx context.Context) ([]api.NetworkLink, error) {
 	for _, node := range p.opts.View().Nodes {
 		known[node.ID] = node
 	}
-	others := slices.DeleteFunc(slices.Clone(plan.Nodes), func(o workload.NetworkNode) bool { return o.Slot == plan.Slot })
-	passages := concurrently(others, func(o workload.NetworkNode) network.Passage { return network.Probe(ctx, plan.Range, o.Slot) })
+	isSelf := func(o workload.NetworkNode) bool { return o.Slot == plan.Slot }
+	others := slices.DeleteFunc(slices.Clone(plan.Nodes), isSelf)
+	probe := func(o workload.NetworkNode) network.Passage { return network.Probe(ctx, plan.Range, o.Slot) }
+	passages := concurrently(others, probe)
 	device, err := tunnel.Device(rules.Tunnel)
 	if err != nil {
 		return nil, err
@@ -47,10 +49,13 @@ func (p *Paths) Links(ctx context.Context) ([]api.NetworkLink, error) {
 			LossPercent: passages[i].Loss,
 			RoundTripMS: float64(passages[i].RoundTrip.Microseconds()) / 1000,
 		}
-		at := slices.IndexFunc(device.Peers, func(x wgtypes.Peer) bool { return slices.Equal(x.PublicKey[:], other.Key) })
+		at := slices.IndexFunc(device.Peers, func(x wgtypes.Peer) bool {
+			return slices.Equal(x.PublicKey[:], other.Key)
+		})
 		if at >= 0 {
 			peer := device.Peers[at]
-			l.BytesReceived, l.BytesSent = peer.ReceiveBytes, peer.TransmitBytes
+			l.BytesReceived = peer.ReceiveBytes
+			l.BytesSent = peer.TransmitBytes
 			if peer.Endpoint != nil {
 				l.Address = peer.Endpoint.String()
 			}
@@ -59,7 +64,8 @@ func (p *Paths) Links(ctx context.Context) ([]api.NetworkLink, error) {
 			}
 		}
 		if by := p.Relay(other.ID); by != "" {
-			l.Kind, l.Reason = "relay", "no direct connection: relayed through "+known[by].Name
+			l.Kind = "relay"
+			l.Reason = "no direct connection: relayed through " + known[by].Name
 		}
 		if l.LossPercent == 100 {
 			l.Reason = p.silent(known[other.ID], l, at >= 0)
@@ -79,7 +85,9 @@ func (p *Paths) silent(to topology.Node, l api.NetworkLink, peer bool) string {
 	case slices.Contains(p.opts.Mesh.Links(), gossip.Link{From: p.opts.Self.ID, To: to.ID}):
 		return "both nodes are up but cannot reach each other: check cables, Wi-Fi and firewalls"
 	case l.HandshakeAt == nil || time.Since(*l.HandshakeAt) > tunnel.SessionTime:
-		return fmt.Sprintf("open UDP port %d on both nodes and between them; if a node's clock was set back, restart piccolo there", config.TunnelPort)
+		return fmt.Sprintf("open UDP port %d on both nodes and between them; "+
+			"if a node's clock was set back, restart piccolo there", config.TunnelPort)
 	}
-	return fmt.Sprintf("open UDP port %d on both nodes, and allow incoming traffic on %s", config.TunnelPort, rules.Tunnel)
+	return fmt.Sprintf("open UDP port %d on both nodes, and allow incoming traffic on %s",
+		config.TunnelPort, rules.Tunnel)
 }

@@ -43,7 +43,8 @@ func (p *Paths) Send(ctx context.Context, id string, message []byte) error {
 func (p *Paths) Relayed() (nodes []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	nodes, p.relayed = p.relayed, nil
+	nodes = p.relayed
+	p.relayed = nil
 	return nodes
 }
 
@@ -98,7 +99,8 @@ func passed(message []byte) (id string, rest []byte, err error) {
 	if len(message) <= end {
 		return "", nil, errInvalidRelay
 	}
-	id, rest = string(message[2:end]), message[end:]
+	id = string(message[2:end])
+	rest = message[end:]
 	if rest[0] != endpoints.Kind {
 		return "", nil, errInvalidRelay
 	}

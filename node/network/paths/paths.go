@@ -106,7 +106,8 @@ func (p *Paths) Probe(ctx context.Context, id string) endpoints.State {
 	go func() { answered <- network.Knock(knocking, p.opts.Plan(), id) }()
 	state := p.probeDaemon(ctx, id)
 	// The mesh is inconclusive while this node is stalled, and for a node that was lost before this daemon started.
-	lost := state == endpoints.Draining && slices.ContainsFunc(p.opts.View().Nodes, func(n topology.Node) bool { return n.ID == id && n.Lost() })
+	isLost := func(n topology.Node) bool { return n.ID == id && n.Lost() }
+	lost := state == endpoints.Draining && slices.ContainsFunc(p.opts.View().Nodes, isLost)
 	if !lost {
 		cancel() // the kernel has had as much time as the daemon
 	}
@@ -121,7 +122,8 @@ func (p *Paths) probeDaemon(ctx context.Context, id string) endpoints.State {
 		if m.ID != id {
 			continue
 		}
-		if m.State != gossip.Alive && !slices.ContainsFunc(p.opts.View().Nodes, func(n topology.Node) bool { return n.ID == id }) {
+		hasID := func(n topology.Node) bool { return n.ID == id }
+		if m.State != gossip.Alive && !slices.ContainsFunc(p.opts.View().Nodes, hasID) {
 			return endpoints.Down // it has left the cluster
 		}
 		err := p.opts.Mesh.Reach(ctx, id, m.Addr)
@@ -149,10 +151,14 @@ func (p *Paths) Relay(id string) string {
 //
 // The choice may depend only on what both ends know, because WireGuard drops packets that arrive by another route than
 // the one it sends on. Only the two nodes know whether they have a route through both NATs, so no leg uses one.
-func chooseRelay(self, id string, direct bool, view workload.View, links []gossip.Link, members func() []gossip.Member) string {
+func chooseRelay(
+	self, id string, direct bool, view workload.View, links []gossip.Link, members func() []gossip.Member,
+) string {
 	hidden := func(a, b string) bool { return BehindNAT(view, a) && BehindNAT(view, b) }
 	works := func(a, b string) bool {
-		return !hidden(a, b) && !slices.Contains(links, gossip.Link{From: a, To: b}) && !slices.Contains(links, gossip.Link{From: b, To: a})
+		return !hidden(a, b) &&
+			!slices.Contains(links, gossip.Link{From: a, To: b}) &&
+			!slices.Contains(links, gossip.Link{From: b, To: a})
 	}
 	if works(self, id) || direct && hidden(self, id) {
 		return ""

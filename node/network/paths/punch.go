@@ -36,7 +36,8 @@ func (p *Paths) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		view, plan := p.opts.View(), p.opts.Plan()
+		view := p.opts.View()
+		plan := p.opts.Plan()
 		if !BehindNAT(view, p.opts.Self.ID) || plan.Slot == 0 {
 			if p.setDirect(map[string]netip.AddrPort{}) {
 				p.opts.Refresh()
@@ -55,7 +56,9 @@ func (p *Paths) Run(ctx context.Context) error {
 }
 
 // findDirectPaths updates the direct routes. It returns the other nodes behind NAT that have none.
-func (p *Paths) findDirectPaths(ctx context.Context, view workload.View, plan workload.ClusterNetwork) (far []topology.Node) {
+func (p *Paths) findDirectPaths(
+	ctx context.Context, view workload.View, plan workload.ClusterNetwork,
+) (far []topology.Node) {
 	slots := map[string]int{}
 	for _, n := range plan.Nodes {
 		slots[n.ID] = n.Slot

@@ -148,7 +148,9 @@ func (p *Paths) Watch(ctx context.Context) error {
 }
 
 // check probes the selected nodes, resets those that need it, and returns those that did not answer.
-func (p *Paths) check(ctx context.Context, monitor *tunnel.Monitor, ended map[string]time.Time, selected func(workload.NetworkNode) bool) (failed []string) {
+func (p *Paths) check(
+	ctx context.Context, monitor *tunnel.Monitor, ended map[string]time.Time, selected func(workload.NetworkNode) bool,
+) (failed []string) {
 	plan := p.opts.Plan()
 	nodes := slices.DeleteFunc(slices.Clone(plan.Nodes), func(n workload.NetworkNode) bool {
 		return n.Slot == plan.Slot || len(n.Key) != wgtypes.KeyLen || !selected(n)
@@ -156,7 +158,9 @@ func (p *Paths) check(ctx context.Context, monitor *tunnel.Monitor, ended map[st
 	if plan.Slot == 0 || len(nodes) == 0 {
 		return nil
 	}
-	answered := concurrently(nodes, func(n workload.NetworkNode) bool { return network.Probe(ctx, plan.Range, n.Slot).Loss < 100 })
+	answered := concurrently(nodes, func(n workload.NetworkNode) bool {
+		return network.Probe(ctx, plan.Range, n.Slot).Loss < 100
+	})
 	peers, _ := monitor.Peers(rules.Tunnel) // without a tunnel there is nothing to reset
 	for i, n := range nodes {
 		if !answered[i] {
@@ -182,6 +186,8 @@ func tunnelAlert(nodes []topology.Node, failures map[string]int) (message, hint 
 		return "", ""
 	}
 	slices.Sort(names)
-	return fmt.Sprintf("the tunnel to %s loses every packet: containers on this node cannot reach containers there", strings.Join(names, ", ")),
-		fmt.Sprintf("check that UDP port %d is open between the nodes; run `ssh NODE sudo piccolo network ls --links` for details", config.TunnelPort)
+	return fmt.Sprintf("the tunnel to %s loses every packet: containers on this node cannot reach containers there",
+			strings.Join(names, ", ")),
+		fmt.Sprintf("check that UDP port %d is open between the nodes; "+
+			"run `ssh NODE sudo piccolo network ls --links` for details", config.TunnelPort)
 }

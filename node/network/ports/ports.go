@@ -43,7 +43,12 @@ type relay struct {
 
 // New returns a Ports that serves no ports.
 func New(logger *slog.Logger) *Ports {
-	return &Ports{logger: logger, open: map[Port]relay{}, connections: make(chan struct{}, maxConnections), clients: newClients()}
+	return &Ports{
+		logger:      logger,
+		open:        map[Port]relay{},
+		connections: make(chan struct{}, maxConnections),
+		clients:     newClients(),
+	}
 }
 
 // Set serves exactly the given ports, forwarding each to its target. It returns the ports that other programs are
@@ -122,7 +127,8 @@ func (p *Ports) listenTCP(family, host string, port int, to netip.AddrPort) (end
 	if err != nil {
 		return nil, err
 	}
-	proxy := &tcpproxy.DialProxy{Addr: to.String(), OnDialError: func(c net.Conn, _ error) { c.Close() }} // the service is down
+	// A dial error means that the service is down.
+	proxy := &tcpproxy.DialProxy{Addr: to.String(), OnDialError: func(c net.Conn, _ error) { c.Close() }}
 	go accept.Loop(l, func(c net.Conn) {
 		select {
 		case p.connections <- struct{}{}:

@@ -41,7 +41,10 @@ type clients struct {
 }
 
 func newClients() *clients {
-	return &clients{buffers: sync.Pool{New: func() any { return new([maxPacket]byte) }}, sessions: map[client]*session{}}
+	return &clients{
+		buffers:  sync.Pool{New: func() any { return new([maxPacket]byte) }},
+		sessions: map[client]*session{},
+	}
 }
 
 // listen relays packets to and from a target until end is called.

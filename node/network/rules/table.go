@@ -89,7 +89,9 @@ func (s State) endpoints(v workload.NetworkService, skipSlots []int) []workload.
 	if len(out) > 0 {
 		return out
 	}
-	return slices.DeleteFunc(slices.Clone(v.Endpoints), func(e workload.Endpoint) bool { return slices.Contains(skipSlots, e.Slot) })
+	return slices.DeleteFunc(slices.Clone(v.Endpoints), func(e workload.Endpoint) bool {
+		return slices.Contains(skipSlots, e.Slot)
+	})
 }
 
 // services writes the chains that pick an endpoint, one per service and network and one per port group.
@@ -108,7 +110,8 @@ func (s State) services(w func(string, ...any)) {
 		for _, g := range portGroups(v) {
 			w("\tchain %s {", g.chain)
 			w("\t\tmeta mark set meta mark | %s", published)
-			w("\t\tmeta l4proto %[1]s dnat ip to %[2]s : %[1]s dport map { %[3]s }", g.protocol, s.choice(ends, v.Networks[0].Number), strings.Join(g.targets, ", "))
+			w("\t\tmeta l4proto %[1]s dnat ip to %[2]s : %[1]s dport map { %[3]s }",
+				g.protocol, s.choice(ends, v.Networks[0].Number), strings.Join(g.targets, ", "))
 			w("\t}")
 		}
 	}
@@ -117,7 +120,8 @@ func (s State) services(w func(string, ...any)) {
 // preferLocal returns this node's ready endpoints if there are any, because only they see the real address of a
 // published port's client.
 func (s State) preferLocal(ends []workload.Endpoint) []workload.Endpoint {
-	local := slices.DeleteFunc(slices.Clone(ends), func(e workload.Endpoint) bool { return e.Slot != s.Network.Slot || !s.Serves(e) })
+	notServedHere := func(e workload.Endpoint) bool { return e.Slot != s.Network.Slot || !s.Serves(e) }
+	local := slices.DeleteFunc(slices.Clone(ends), notServedHere)
 	if len(local) == 0 {
 		return ends
 	}
@@ -141,7 +145,11 @@ func portGroups(v workload.NetworkService) []portGroup {
 		at := slices.IndexFunc(out, func(g portGroup) bool { return g.hostIP == hostIP(p) && g.protocol == p.Protocol })
 		if at < 0 {
 			at = len(out)
-			out = append(out, portGroup{chain: fmt.Sprintf("ports_%d_%d", v.Number, at), hostIP: hostIP(p), protocol: p.Protocol})
+			out = append(out, portGroup{
+				chain:    fmt.Sprintf("ports_%d_%d", v.Number, at),
+				hostIP:   hostIP(p),
+				protocol: p.Protocol,
+			})
 		}
 		g := &out[at]
 		port := strconv.Itoa(p.HostPort)
@@ -197,7 +205,8 @@ func (s State) translation(w func(string, ...any)) {
 	w("\t\tip saddr %s ip daddr %s jump to_service", s.Ranges(), s.Network.Range.Services())
 	s.websites(w)
 	w("\t\tip daddr != 127.0.0.0/8 fib daddr type local jump to_port\n\t}")
-	w("\tchain probe {\n\t\ttype filter hook output priority raw; policy accept;\n\t\tmeta mark %#x notrack tcp sport set tcp sport ^ %d\n\t}", Probe, ProbePortMask)
+	w("\tchain probe {\n\t\ttype filter hook output priority raw; policy accept;\n"+
+		"\t\tmeta mark %#x notrack tcp sport set tcp sport ^ %d\n\t}", Probe, ProbePortMask)
 	w("\tchain output {\n\t\ttype nat hook output priority -110; policy accept;")
 	for _, v := range s.Network.Services { // the node itself may reach every service
 		if len(s.Endpoints(v)) > 0 {
@@ -251,11 +260,13 @@ func (s State) source(w func(string, ...any)) {
 	w("\tchain postrouting {\n\t\ttype nat hook postrouting priority srcnat - 10; policy accept;")
 	for _, n := range s.Network.Networks {
 		for _, local := range r.Pieces(s.Network.Slot, n.Number) {
-			w("\t\tct status dnat ip saddr %[1]s ip daddr %[1]s masquerade", local) // otherwise the reply would bypass the node's NAT
+			// Otherwise the reply would bypass the node's NAT.
+			w("\t\tct status dnat ip saddr %[1]s ip daddr %[1]s masquerade", local)
 		}
 	}
 	// A local container sees the client's address. A container on another node must reply through this node.
-	w("\t\tmeta mark & %[1]s == %[1]s ip daddr %s ip daddr != %s snat ip to %s", published, s.Ranges(), prefixSet(r.Parts(s.Network.Slot)), own)
+	w("\t\tmeta mark & %[1]s == %[1]s ip daddr %s ip daddr != %s snat ip to %s",
+		published, s.Ranges(), prefixSet(r.Parts(s.Network.Slot)), own)
 	s.eachCrossing(func(from netip.Addr, to string, there netip.Addr) {
 		w("\t\tip saddr %s ip daddr %s snat ip to %s", from, to, there)
 	})
@@ -273,7 +284,8 @@ func (s State) eachCrossing(f func(from netip.Addr, to string, there netip.Addr)
 					continue
 				}
 				for _, piece := range s.pieces(to, "==") {
-					f(s.Network.Range.Container(s.Network.Slot, from, c.Host), piece, s.Network.Range.Container(s.Network.Slot, to, c.Host))
+					f(s.Network.Range.Container(s.Network.Slot, from, c.Host), piece,
+						s.Network.Range.Container(s.Network.Slot, to, c.Host))
 				}
 			}
 		}
@@ -296,7 +308,8 @@ func (s State) filter(w func(string, ...any)) {
 		reject(w, fmt.Sprintf("iifname != %q ip daddr %s", Tunnel, prefixSet(r.Parts(slot))))
 	}
 	w("\t\tmeta mark & %[1]s == %[1]s accept", published)
-	w("\t\tip daddr %[1]s ct original ip daddr != %[1]s ct status dnat accept", all) // a port that Podman publishes on this node only
+	// Accept traffic to a port that Podman publishes on this node only.
+	w("\t\tip daddr %[1]s ct original ip daddr != %[1]s ct status dnat accept", all)
 	w("\t\tip saddr != %[1]s ip daddr %[1]s drop", all)
 	reject(w, "ip daddr "+r.Services().String()) // the service has no endpoint
 	s.eachCrossing(func(from netip.Addr, to string, _ netip.Addr) {
@@ -315,8 +328,10 @@ func (s State) filter(w func(string, ...any)) {
 	w("\t}")
 	if inside != "" { // internal containers may reach only DNS on the node
 		w("\tchain input {\n\t\ttype filter hook input priority filter - 10; policy accept;")
-		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ct original proto-dst != 53 drop", inside)
-		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ip daddr != %s drop\n\t}", inside, all) // another DNS server on the node
+		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ct original proto-dst != 53 drop",
+			inside)
+		// Drop queries to another DNS server on the node.
+		w("\t\tip saddr { %s } ct direction original meta l4proto { tcp, udp } ip daddr != %s drop\n\t}", inside, all)
 	}
 }
 

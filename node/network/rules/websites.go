@@ -11,7 +11,9 @@ import (
 
 // ChecksClients reports whether a website depends on its clients' addresses.
 func (s State) ChecksClients() bool {
-	return slices.ContainsFunc(s.Network.Services, func(v workload.NetworkService) bool { return v.Web != nil && v.Web.Access.AllowFrom != "" })
+	return slices.ContainsFunc(s.Network.Services, func(v workload.NetworkService) bool {
+		return v.Web != nil && v.Web.Access.AllowFrom != ""
+	})
 }
 
 // websites writes the rules that send a container's requests for another node's websites through the tunnel. On the LAN
@@ -23,13 +25,15 @@ func (s State) websites(w func(string, ...any)) {
 	slots := map[netip.Addr]int{}
 	maps.Copy(slots, s.LAN)
 	for _, shared := range s.Network.Addresses {
-		if at := slices.IndexFunc(shared.Nodes, func(slot int) bool { return !slices.Contains(s.Away, slot) }); at >= 0 {
+		present := func(slot int) bool { return !slices.Contains(s.Away, slot) }
+		if at := slices.IndexFunc(shared.Nodes, present); at >= 0 {
 			slots[shared.Address] = shared.Nodes[at]
 		}
 	}
 	for _, a := range lean.SortedFunc(maps.Keys(slots), netip.Addr.Compare) {
 		if a.Is4() {
-			w("\t\tiifname \"podman*\" ip daddr %s tcp dport { 80, 443 } dnat ip to %s", a, s.Network.Range.Node(slots[a]))
+			w("\t\tiifname \"podman*\" ip daddr %s tcp dport { 80, 443 } dnat ip to %s",
+				a, s.Network.Range.Node(slots[a]))
 		}
 	}
 }

@@ -74,7 +74,9 @@ func retry(ctx context.Context, f func() error) error {
 	defer cancel()
 	for {
 		err := f()
-		if err == nil || !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ECONNREFUSED) && !errors.As(err, &netlink.LinkNotFoundError{}) {
+		if err == nil ||
+			!errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ECONNREFUSED) &&
+				!errors.As(err, &netlink.LinkNotFoundError{}) {
 			return err
 		}
 		if !wake.Sleep(ctx, 20*time.Millisecond) {
@@ -88,7 +90,8 @@ func ensure(ctx context.Context, name string, start func() error) error {
 		return nil
 	}
 	attributes := netlink.NewLinkAttrs()
-	attributes.Name, attributes.MTU = name, MTU
+	attributes.Name = name
+	attributes.MTU = MTU
 	err := netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: attributes})
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		if err := start(); err != nil {
@@ -121,7 +124,10 @@ func (t *Tunnel) Set(peers []Peer) error {
 	for _, p := range peers {
 		c := wgtypes.PeerConfig{PublicKey: p.Key, ReplaceAllowedIPs: true, PersistentKeepaliveInterval: &p.KeepAlive}
 		for _, a := range p.Allowed {
-			c.AllowedIPs = append(c.AllowedIPs, net.IPNet{IP: a.Addr().AsSlice(), Mask: net.CIDRMask(a.Bits(), a.Addr().BitLen())})
+			c.AllowedIPs = append(c.AllowedIPs, net.IPNet{
+				IP:   a.Addr().AsSlice(),
+				Mask: net.CIDRMask(a.Bits(), a.Addr().BitLen()),
+			})
 		}
 		if p.Endpoint.IsValid() && (!known[p.Key] || t.endpoints[p.Key] != p.Endpoint) {
 			c.Endpoint = net.UDPAddrFromAddrPort(p.Endpoint)
@@ -155,7 +161,12 @@ func (t *Tunnel) Reset(key wgtypes.Key) error {
 	p := device.Peers[at] // keep the learned endpoint, the only one known for a peer behind NAT
 	if err := t.client.ConfigureDevice(t.name, wgtypes.Config{Peers: []wgtypes.PeerConfig{
 		{PublicKey: key, Remove: true},
-		{PublicKey: key, Endpoint: p.Endpoint, AllowedIPs: p.AllowedIPs, PersistentKeepaliveInterval: &p.PersistentKeepaliveInterval},
+		{
+			PublicKey:                   key,
+			Endpoint:                    p.Endpoint,
+			AllowedIPs:                  p.AllowedIPs,
+			PersistentKeepaliveInterval: &p.PersistentKeepaliveInterval,
+		},
 	}}); err != nil {
 		return fmt.Errorf("cannot reset a peer of %s: %w", t.name, err)
 	}

@@ -111,8 +111,8 @@ func guesserOf(client netip.Addr, a workload.WebAccess, name string) guesser {
 type guesses struct {
 	mu   sync.Mutex
 	left *rate.Limiter
-	// wrong holds fingerprints of the latest wrong passwords. Repeating one, as a device with an old password does, reveals
-	// nothing, and so is not counted.
+	// wrong holds fingerprints of the latest wrong passwords. Repeating one, as a device with an old password does,
+	// reveals nothing, and so is not counted.
 	wrong []uint64
 }
 
@@ -167,7 +167,8 @@ func (g *guard) check(ctx context.Context, who guesser, u *user, password string
 // password is not used in the meantime.
 func (s *Server) loadUsers(ctx context.Context) (missing bool) {
 	s.mu.RLock()
-	routes, have := s.routes, s.users
+	routes := s.routes
+	have := s.users
 	s.mu.RUnlock()
 	next := map[workload.WebAccess]map[string]*user{}
 	for host, paths := range routes {

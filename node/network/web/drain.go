@@ -9,9 +9,9 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 )
 
-// Drain prepares for the move of an address, which resets its open connections. It waits until the current requests have
-// finished or ctx is done. From then on new connections get no answer, so that their clients repeat the attempt a second
-// later and reach the address's next holder. Only a stop of Run may follow.
+// Drain prepares for the move of an address, which resets its open connections. It waits until the current requests
+// have finished or ctx is done. From then on new connections get no answer, so that their clients repeat the attempt a
+// second later and reach the address's next holder. Only a stop of Run may follow.
 func (s *Server) Drain(ctx context.Context) error {
 	var f *front
 	select {

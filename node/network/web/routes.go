@@ -54,7 +54,8 @@ func (s *Server) Update(state func() rules.State) {
 	leads := now.Leads()
 	s.transport.disconnect(func(i Instance) bool {
 		_, used := leads[i.Address.Addr()]
-		return slices.Contains(now.Lost, i.Endpoint.Slot) || slices.Contains(now.Away, i.Endpoint.Slot) && !used && !now.Runs(i.Endpoint)
+		return slices.Contains(now.Lost, i.Endpoint.Slot) ||
+			slices.Contains(now.Away, i.Endpoint.Slot) && !used && !now.Runs(i.Endpoint)
 	})
 }
 
@@ -77,7 +78,8 @@ func (s *Server) Set(all map[string]Route) {
 	}
 }
 
-// current returns the present version of a request's route. It has no instances if the request has not passed its restrictions.
+// current returns the present version of a request's route. It has no instances if the request has not
+// passed its restrictions.
 func (s *Server) current(r request) Route {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

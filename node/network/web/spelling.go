@@ -31,7 +31,8 @@ func (r Route) differs(other Route) bool {
 	return r.Web.Restricted() && (a.AllowFrom != b.AllowFrom || a.BasicAuth != b.BasicAuth)
 }
 
-// ambiguous reports whether a service could read a path as part of a route with another restriction than the chosen one.
+// ambiguous reports whether a service could read a path as part of a route with another restriction than
+// the chosen one.
 // Services of one host often run the same program, so the chosen service may have that route's pages too.
 func ambiguous(u *url.URL, routes []Route, chosen Route) bool {
 	sent := u.EscapedPath()

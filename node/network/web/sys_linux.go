@@ -7,11 +7,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// deferPortChoice lets a socket with a fixed source address share its port with connections to other instances, and with
-// closed ones. Otherwise a busy website could use up the node's ports.
+// deferPortChoice lets a socket with a fixed source address share its port with connections to other instances, and
+// with closed ones. Otherwise a busy website could use up the node's ports.
 func deferPortChoice(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
-		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1) // the connection works without it
+		// The connection also works without this option.
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1)
 	})
 }
 
@@ -29,7 +30,8 @@ func ignoreClients(listener syscall.Conn) error {
 		return err
 	}
 	closed := c.Control(func(fd uintptr) {
-		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})
+		program := &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, program)
 	})
 	return errors.Join(closed, err)
 }

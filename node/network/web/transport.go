@@ -35,21 +35,27 @@ func newTransport(current func(request) Route) *transport {
 	t := &transport{current: current, open: map[*connection]bool{}}
 	// Compression is left to the client and the service.
 	t.http1 = &http.Transport{
-		DialContext: t.dial, DialTLSContext: t.dialTLS("http/1.1"), IdleConnTimeout: idleConnTimeout, DisableCompression: true,
+		DialContext:         t.dial,
+		DialTLSContext:      t.dialTLS("http/1.1"),
+		IdleConnTimeout:     idleConnTimeout,
+		DisableCompression:  true,
 		MaxIdleConnsPerHost: maxIdleConns,
 	}
 	t.http2 = &http.Transport{
-		DialContext: t.dial, DialTLSContext: t.dialTLS("h2"), IdleConnTimeout: idleConnTimeout, DisableCompression: true,
-		Protocols: new(http.Protocols),
-		HTTP2:     &http.HTTP2Config{MaxReceiveBufferPerStream: streamBuffer}, // the default is 4 MB for each slow client
+		DialContext:        t.dial,
+		DialTLSContext:     t.dialTLS("h2"),
+		IdleConnTimeout:    idleConnTimeout,
+		DisableCompression: true,
+		Protocols:          new(http.Protocols),
+		HTTP2:              &http.HTTP2Config{MaxReceiveBufferPerStream: streamBuffer}, // the default is 4 MB for each slow client
 	}
 	t.http2.Protocols.SetUnencryptedHTTP2(true)
 	t.http2.Protocols.SetHTTP2(true)
 	return t
 }
 
-// RoundTrip uses HTTP/2 for the services that need it, and HTTP/1.1 for all others. It retries while no instance accepts
-// a connection, since the service may be restarting.
+// RoundTrip uses HTTP/2 for the services that need it, and HTTP/1.1 for all others. It retries while no instance
+// accepts a connection, since the service may be restarting.
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	known := r.Context().Value(target{}).(*request)
 	route := known.route
@@ -138,8 +144,8 @@ func (t *transport) dial(ctx context.Context, network, address string) (net.Conn
 	return c, nil
 }
 
-// dialTLS returns a dial function for an application protocol. It accepts any certificate: such services sign their own,
-// and the cluster network already ensures that the address is the instance's.
+// dialTLS returns a dial function for an application protocol. It accepts any certificate: such services sign their
+// own, and the cluster network already ensures that the address is the instance's.
 func (t *transport) dialTLS(protocol string) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		plain, err := t.dial(ctx, network, address)

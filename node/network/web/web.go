@@ -98,7 +98,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	// A route must match with and without dot segments, because the service may or may not resolve them.
 	at := slices.IndexFunc(routes, func(route Route) bool {
-		return route.Web.Path == "" || within(r.URL.Path, route.Web.Path) && within(path.Clean(r.URL.Path), route.Web.Path)
+		return route.Web.Path == "" ||
+			within(r.URL.Path, route.Web.Path) && within(path.Clean(r.URL.Path), route.Web.Path)
 	})
 	route := routes[max(at, 0)] // all routes of a host have the same certificate and challenge
 	from := originOf(r, host, route.Web)
@@ -110,13 +111,15 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, route.Web.Challenge.Response) // the ACME server retries
 		return
 	case from.scheme == "http" && (trustedHTTPS || needsPassword):
-		http.Redirect(w, r, "https://"+name+r.URL.RequestURI(), http.StatusTemporaryRedirect) // browsers cache permanent redirects forever
+		// Browsers cache permanent redirects forever.
+		http.Redirect(w, r, "https://"+name+r.URL.RequestURI(), http.StatusTemporaryRedirect)
 		return
 	case at < 0:
 		http.Error(w, "No service is configured for this path.", http.StatusNotFound)
 		return
 	case guarded && ambiguous(r.URL, routes, route):
-		http.Error(w, "This path could refer to a restricted part of the website. Use its plain spelling.", http.StatusBadRequest)
+		http.Error(w, "This path could refer to a restricted part of the website. Use its plain spelling.",
+			http.StatusBadRequest)
 		return
 	case !s.admit(w, r, route.Web, from):
 		return
@@ -180,14 +183,20 @@ type front struct {
 }
 
 func (s *Server) open() *front {
-	base, end := context.WithCancel(context.Background()) // closes upgraded connections, which the server no longer tracks
+	// Canceling base closes upgraded connections, which the server no longer tracks.
+	base, end := context.WithCancel(context.Background())
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true) // gRPC without TLS
 	f := &front{s: s, end: end, left: make(chan struct{}, 1), server: &http.Server{
 		Handler: s, ReadHeaderTimeout: headTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHead,
-		TLSConfig: &tls.Config{GetCertificate: s.certificate, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}, // without h2 here, HTTP/2 works only if https is served before http
+		TLSConfig: &tls.Config{
+			GetCertificate: s.certificate,
+			MinVersion:     tls.VersionTLS12,
+			// Without h2 here, HTTP/2 works only if https is served before http.
+			NextProtos: []string{"h2", "http/1.1"},
+		},
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams:          maxStreams,
 			MaxReceiveBufferPerConnection: streamBuffer * 2,
@@ -267,7 +276,8 @@ func (s *Server) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, erro
 // until the new one is available.
 func (s *Server) load(ctx context.Context) (missing bool) {
 	s.mu.RLock()
-	routes, have := s.routes, s.certificates
+	routes := s.routes
+	have := s.certificates
 	s.mu.RUnlock()
 	next := map[string]certificate{}
 	for host, paths := range routes {
@@ -381,7 +391,8 @@ func forwarder(t *transport, logger *slog.Logger) *httputil.ReverseProxy {
 				return
 			}
 			logger.Debug("cannot proxy request", "host", r.Host, "error", err)
-			http.Error(w, "The service behind this address is not responding. Run `piccolo network show` for details.", http.StatusBadGateway)
+			http.Error(w, "The service behind this address is not responding. Run `piccolo network show` for details.",
+				http.StatusBadGateway)
 		},
 	}
 }
