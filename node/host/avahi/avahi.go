@@ -70,7 +70,10 @@ func (c *conn) Read(response []byte) (int, error) {
 	}
 	m = dnsmessage.Message{
 		Header: dnsmessage.Header{ID: c.local.ID, Response: true, Authoritative: true}, Questions: c.local.Questions,
-		Answers: []dnsmessage.Resource{{Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class}, Body: &dnsmessage.AResource{A: address.As4()}}},
+		Answers: []dnsmessage.Resource{{
+			Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class},
+			Body:   &dnsmessage.AResource{A: address.As4()},
+		}},
 	}
 	packet, err := m.Pack()
 	return copy(response, packet), err

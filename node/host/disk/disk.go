@@ -22,7 +22,8 @@ func SyncDir(path string) error {
 // WriteFile replaces a file atomically and durably. A new file gets mode 0600, and an existing one keeps its mode.
 func WriteFile(path string, data []byte) error {
 	dir := filepath.Dir(path)
-	if err := renameio.WriteFile(path, data, 0o600, renameio.WithTempDir(dir), renameio.WithStaticPermissions(0o600)); err != nil {
+	private := renameio.WithStaticPermissions(0o600)
+	if err := renameio.WriteFile(path, data, 0o600, renameio.WithTempDir(dir), private); err != nil {
 		return err
 	}
 	return SyncDir(dir)

@@ -51,7 +51,8 @@ func eachCodeMapping(do func(from, size uintptr) error) error {
 			if _, err := fmt.Sscanf(fields[0], "%x-%x", &from, &to); err != nil {
 				return fmt.Errorf("read %q: %w", fields[0], err)
 			}
-		// Skip mappings with modified pages. The dynamic loader applies relocations before it makes a mapping read-only.
+		// Skip mappings with modified pages. The dynamic loader applies relocations before it makes a
+		// mapping read-only.
 		case to != 0 && len(fields) == 3 && fields[0] == "Anonymous:" && fields[1] == "0":
 			if err := do(from, to-from); err != nil {
 				return err

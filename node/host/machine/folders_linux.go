@@ -30,7 +30,12 @@ func WatchFolders() (*FolderEvents, error) {
 	if err != nil {
 		return nil, fmt.Errorf("watch directories: %w", err)
 	}
-	e := &FolderEvents{fd: fd, file: os.NewFile(uintptr(fd), "inotify"), watched: map[string]int{}, C: make(chan struct{}, 1)}
+	e := &FolderEvents{
+		fd:      fd,
+		file:    os.NewFile(uintptr(fd), "inotify"),
+		watched: map[string]int{},
+		C:       make(chan struct{}, 1),
+	}
 	e.reader.Go(func() {
 		buffer := make([]byte, 16<<10)
 		for {
@@ -59,8 +64,8 @@ func (e *FolderEvents) Follow(paths []string) (more bool) {
 	return more
 }
 
-// Add watches one more directory or file, and reports whether the watch is new. Unlike Follow, it touches no other path,
-// and is safe for concurrent use.
+// Add watches one more directory or file, and reports whether the watch is new. Unlike Follow, it touches no other
+// path, and is safe for concurrent use.
 func (e *FolderEvents) Add(path string) bool {
 	watch, err := e.watch(path)
 	e.mu.Lock()

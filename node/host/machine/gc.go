@@ -77,7 +77,12 @@ func lowerGC() bool {
 
 // readGC returns the current setting, and the bytes that it is a percentage of.
 func readGC() (percent int, live uint64) {
-	samples := []metrics.Sample{{Name: "/gc/gogc:percent"}, {Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"}}
+	samples := []metrics.Sample{
+		{Name: "/gc/gogc:percent"},
+		{Name: "/gc/heap/live:bytes"},
+		{Name: "/gc/scan/stack:bytes"},
+		{Name: "/gc/scan/globals:bytes"},
+	}
 	metrics.Read(samples)
 	for _, s := range samples[1:] {
 		live += s.Value.Uint64()

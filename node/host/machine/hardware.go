@@ -27,7 +27,8 @@ func Hardware() topology.Hardware {
 	}
 	links, _ := net.Interfaces()
 	for _, l := range links {
-		if mac := l.HardwareAddr.String(); len(l.HardwareAddr) == 6 && strings.Trim(mac, "0:") != "" && len(h.MACs) < maxMACs {
+		mac := l.HardwareAddr.String()
+		if len(l.HardwareAddr) == 6 && strings.Trim(mac, "0:") != "" && len(h.MACs) < maxMACs {
 			h.MACs = append(h.MACs, mac)
 		}
 	}

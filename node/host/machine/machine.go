@@ -84,7 +84,8 @@ func Address() (netip.Addr, error) {
 		return netip.Addr{}, err
 	}
 	if len(own) == 0 {
-		return netip.Addr{}, errors.New("this machine has no network address: connect it to a network, or specify the address with --advertise")
+		return netip.Addr{}, errors.New("this machine has no network address: connect it to a network, " +
+			"or specify the address with --advertise")
 	}
 	return own[0].Addr, nil
 }
@@ -98,8 +99,8 @@ func BootID() string {
 	return strings.TrimSpace(string(b))
 }
 
-// StartID identifies the current boot, and is never empty. It includes the start time of init, because a system container
-// keeps its host's boot ID when it reboots.
+// StartID identifies the current boot, and is never empty. It includes the start time of init, because a system
+// container keeps its host's boot ID when it reboots.
 func StartID() string {
 	const startTime = 21 // index in /proc/PID/stat
 	id := BootID() + "/"

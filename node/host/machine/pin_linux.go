@@ -38,7 +38,8 @@ func cachedPages(path string) ([]byte, error) {
 	}
 	defer func() { _ = unix.Munmap(data) }() // fails only for an invalid range
 	pages := make([]byte, (len(data)-1)/os.Getpagesize()+1)
-	if _, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&data[0])), uintptr(len(data)), uintptr(unsafe.Pointer(&pages[0]))); errno != 0 {
+	if _, _, errno := unix.Syscall(unix.SYS_MINCORE,
+		uintptr(unsafe.Pointer(&data[0])), uintptr(len(data)), uintptr(unsafe.Pointer(&pages[0]))); errno != 0 {
 		return nil, fmt.Errorf("look up %s in the page cache: %w", path, errno)
 	}
 	return pages, nil

@@ -20,7 +20,8 @@ import (
 // is done. changed must not block.
 func Altered(ctx context.Context, logger *slog.Logger, changed func()) error {
 	return persist(ctx, logger, "network changes", func() error {
-		socket, err := nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV4_NETCONF)
+		socket, err := nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR,
+			unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV4_NETCONF)
 		if err != nil {
 			return err
 		}
@@ -93,13 +94,17 @@ func (l Links) State(name string) (exists, up bool) {
 // HasAddress reports whether the named link has an address.
 func (l Links) HasAddress(name string, p netip.Prefix) bool {
 	index, _ := l.index(name)
-	return slices.ContainsFunc(l.addresses, func(a netlink.Addr) bool { return a.LinkIndex == index && a.IPNet.String() == p.String() })
+	return slices.ContainsFunc(l.addresses, func(a netlink.Addr) bool {
+		return a.LinkIndex == index && a.IPNet.String() == p.String()
+	})
 }
 
 // HasRoute reports whether the main table routes an IPv4 subnet to the named link.
 func (l Links) HasRoute(name string, to netip.Prefix) bool {
 	index, _ := l.index(name)
-	return slices.ContainsFunc(l.routes, func(r netlink.Route) bool { return r.LinkIndex == index && r.Dst.String() == to.String() })
+	return slices.ContainsFunc(l.routes, func(r netlink.Route) bool {
+		return r.LinkIndex == index && r.Dst.String() == to.String()
+	})
 }
 
 // BridgeFault describes how an existing bridge differs from one that is up and has the gateways' addresses and routes.

@@ -37,7 +37,8 @@ func FirewallLost(ctx context.Context, logger *slog.Logger, repair func(context.
 		<-ctx.Done()
 		return nil
 	}
-	return persist(ctx, logger, "firewall changes", func() error { return followFirewall(ctx, logger, repair) }, func() {})
+	watch := func() error { return followFirewall(ctx, logger, repair) }
+	return persist(ctx, logger, "firewall changes", watch, func() {})
 }
 
 // followFirewall implements FirewallLost for the lifetime of one subscription.
@@ -157,7 +158,8 @@ func containerRules() (map[string]string, error) {
 	rules := map[string]string{}
 	for _, r := range all {
 		chain := r.attributes[unix.NFTA_RULE_CHAIN].Value
-		if podmanChains.Compiled().Match(r.attributes[unix.NFTA_RULE_EXPRESSIONS].Value) && !podmanChains.Compiled().Match(chain) {
+		if podmanChains.Compiled().Match(r.attributes[unix.NFTA_RULE_EXPRESSIONS].Value) &&
+			!podmanChains.Compiled().Match(chain) {
 			table := tableName(r.family, r.attributes[unix.NFTA_RULE_TABLE].Value)
 			rules[fmt.Sprintf("%s %s %x", table, text(chain), r.attributes[unix.NFTA_RULE_HANDLE].Value)] = table
 		}
@@ -171,8 +173,9 @@ type firewallItem struct {
 	attributes map[uint16]syscall.NetlinkRouteAttr
 }
 
-// dump repeats a request until two results in a row have the same length. The kernel resumes a long dump by position, and
-// also counts the objects of unfinished transactions, so it may skip or repeat some without reporting an interruption.
+// dump repeats a request until two results in a row have the same length. The kernel resumes a long dump by
+// position, and also counts the objects of unfinished transactions, so it may skip or repeat some without
+// reporting an interruption.
 func dump(request *nl.NetlinkRequest) ([][]byte, error) {
 	last := -1
 	for range 20 {
@@ -294,7 +297,8 @@ func Closed() (forward, input []string, err error) {
 		}
 		drops := bytes.Equal(c.attributes[unix.NFTA_CHAIN_POLICY].Value, nl.BEUint32Attr(0)) // NF_DROP
 		chain := chainOf(c, unix.NFTA_CHAIN_TABLE, unix.NFTA_CHAIN_NAME)
-		if !drops || open[chain] || families[c.family] == "" || text(c.attributes[unix.NFTA_CHAIN_TYPE].Value) != "filter" {
+		if !drops || open[chain] || families[c.family] == "" ||
+			text(c.attributes[unix.NFTA_CHAIN_TYPE].Value) != "filter" {
 			continue
 		}
 		switch at := hook[unix.NFTA_HOOK_HOOKNUM].Value; {

@@ -24,7 +24,8 @@ func Subnets() ([]netip.Prefix, error) {
 		name := l.Attrs().Name
 		own[l.Attrs().Index] = name == "lo" || strings.HasPrefix(name, "podman") || strings.HasPrefix(name, "piccolo")
 	}
-	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+	anyTable := &netlink.Route{Table: unix.RT_TABLE_UNSPEC}
+	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V4, anyTable, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, fmt.Errorf("list this machine's routes: %w", err)
 	}
@@ -45,7 +46,8 @@ func Subnets() ([]netip.Prefix, error) {
 // because a Compose file can give a bridge any name.
 func containerBridges() (map[int]bool, error) {
 	links, err := netlink.LinkList()
-	for n := 0; errors.Is(err, netlink.ErrDumpInterrupted) && n < 10; n++ { // a container started or stopped during the dump
+	// Retry if a container started or stopped during the dump.
+	for n := 0; errors.Is(err, netlink.ErrDumpInterrupted) && n < 10; n++ {
 		links, err = netlink.LinkList()
 	}
 	if err != nil {

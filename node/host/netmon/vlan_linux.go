@@ -20,13 +20,18 @@ func EnsureVLAN(name string) error {
 		if parent, err = netlink.LinkByName(base); err != nil {
 			return fmt.Errorf("cannot create VLAN %s: interface %s: %w", name, base, err)
 		}
-		link = &netlink.Vlan{LinkAttrs: netlink.LinkAttrs{Name: name, ParentIndex: parent.Attrs().Index, TxQLen: -1}, VlanId: id}
+		link = &netlink.Vlan{
+			LinkAttrs: netlink.LinkAttrs{Name: name, ParentIndex: parent.Attrs().Index, TxQLen: -1},
+			VlanId:    id,
+		}
 		switch err = netlink.LinkAdd(link); {
 		case errors.Is(err, unix.EOPNOTSUPP):
-			return fmt.Errorf("cannot create VLAN %s: the kernel has no module 8021q, or %s does not support VLANs", name, base)
+			return fmt.Errorf("cannot create VLAN %s: the kernel has no module 8021q, or %s does not support VLANs",
+				name, base)
 		case errors.Is(err, unix.EEXIST): // by a concurrent start, or under another name
 			if link, err = netlink.LinkByName(name); err != nil {
-				return fmt.Errorf("cannot create VLAN %s: %s already has VLAN %d under another name; use that as the parent", name, base, id)
+				return fmt.Errorf("cannot create VLAN %s: %s already has VLAN %d under another name; "+
+					"use that as the parent", name, base, id)
 			}
 		}
 	}

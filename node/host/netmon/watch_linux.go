@@ -60,7 +60,9 @@ type subscription[T any] struct {
 }
 
 // subscribe creates a subscription using start, a netlink subscribe function.
-func subscribe[T any](what string, start func(updates chan<- T, done <-chan struct{}, failed func(error)) error) (*subscription[T], error) {
+func subscribe[T any](
+	what string, start func(updates chan<- T, done <-chan struct{}, failed func(error)) error,
+) (*subscription[T], error) {
 	s := &subscription[T]{make(chan T, 16), make(chan error, 1), make(chan struct{})}
 	err := start(s.updates, s.done, func(err error) {
 		select {
@@ -150,7 +152,8 @@ func Reconnect(ctx context.Context, logger *slog.Logger, changed, back func()) e
 // links.
 func followLinks(ctx context.Context, existing bool, changed func(netlink.LinkUpdate)) error {
 	s, err := subscribe("links", func(updates chan<- netlink.LinkUpdate, done <-chan struct{}, failed func(error)) error {
-		return netlink.LinkSubscribeWithOptions(updates, done, netlink.LinkSubscribeOptions{ErrorCallback: failed, ListExisting: existing})
+		options := netlink.LinkSubscribeOptions{ErrorCallback: failed, ListExisting: existing}
+		return netlink.LinkSubscribeWithOptions(updates, done, options)
 	})
 	if err != nil {
 		return err
@@ -224,14 +227,16 @@ func Hairpin(ctx context.Context, logger *slog.Logger, ours func(netip.Addr) boo
 func hairpin(ctx context.Context, logger *slog.Logger, ours func(netip.Addr) bool) error {
 	bridges := map[int]int{} // bridge index by port index, for ports already configured
 	return followLinks(ctx, true, func(u netlink.LinkUpdate) {
-		port, bridge := int(u.Index), u.Attrs().MasterIndex
+		port := int(u.Index)
+		bridge := u.Attrs().MasterIndex
 		switch {
 		case u.Header.Type == unix.RTM_DELLINK || bridge == 0:
 			delete(bridges, port)
 		case bridges[port] != bridge && hasAddress(bridge, ours):
 			bridges[port] = bridge
 			if err := netlink.LinkSetHairpin(u.Link, true); err != nil {
-				logger.Warn("cannot enable hairpin mode; the container cannot reach itself at its service address", "port", u.Attrs().Name, "error", err)
+				logger.Warn("cannot enable hairpin mode; the container cannot reach itself at its service address",
+					"port", u.Attrs().Name, "error", err)
 			}
 		}
 	})

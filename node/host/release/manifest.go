@@ -77,9 +77,11 @@ func Parse(manifest []byte) (Manifest, error) {
 func (m Manifest) CheckMasters(version string, format int) error {
 	switch {
 	case m.Format < format:
-		return fmt.Errorf("release %s is older than the masters' version %s: specify the cluster's release with --release", m.Version, version)
+		return fmt.Errorf("release %s is older than the masters' version %s: "+
+			"specify the cluster's release with --release", m.Version, version)
 	case m.OldestFormat > format:
-		return fmt.Errorf("release %s is incompatible with the masters' version %s: upgrade the cluster first", m.Version, version)
+		return fmt.Errorf("release %s is incompatible with the masters' version %s: upgrade the cluster first",
+			m.Version, version)
 	}
 	return nil
 }

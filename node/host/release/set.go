@@ -36,18 +36,21 @@ func Open(path string) (*Set, error) {
 		s.Dir = filepath.Dir(path)
 	}
 	if s.Raw, err = readSmall(filepath.Join(s.Dir, ManifestFile)); errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("no release in %s: %s: %w (`make release` writes it next to the tarballs)", s.Dir, ManifestFile, fs.ErrNotExist)
+		return nil, fmt.Errorf("no release in %s: %s: %w (`make release` writes it next to the tarballs)",
+			s.Dir, ManifestFile, fs.ErrNotExist)
 	} else if err != nil {
 		return nil, err
 	}
 	if s.Manifest, err = Parse(s.Raw); err != nil {
 		return nil, fmt.Errorf("%s: %w", s.Dir, err)
 	}
-	if s.Signature, err = readSmall(filepath.Join(s.Dir, SignatureFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	s.Signature, err = readSmall(filepath.Join(s.Dir, SignatureFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	if !info.IsDir() && !s.has(filepath.Base(path)) {
-		return nil, fmt.Errorf("%s is not part of release %s, described by %s in the same directory: use a separate directory for each release", path, s.Manifest.Version, ManifestFile)
+		return nil, fmt.Errorf("%s is not part of release %s, described by %s in the same directory: "+
+			"use a separate directory for each release", path, s.Manifest.Version, ManifestFile)
 	}
 	return s, nil
 }
@@ -75,7 +78,8 @@ func (s *Set) Check(arch string) (string, error) {
 	t, ok := s.Manifest.Tarballs[arch]
 	if !ok {
 		has := slices.Sorted(maps.Keys(s.Manifest.Tarballs))
-		return "", fmt.Errorf("release %s in %s has no tarball for %s, only for %s: run `make release ARCH=%s` to build them all",
+		return "", fmt.Errorf("release %s in %s has no tarball for %s, only for %s: "+
+			"run `make release ARCH=%s` to build them all",
 			s.Manifest.Version, s.Dir, arch, strings.Join(has, ", "), strings.Join(append(has, arch), ","))
 	}
 	path := filepath.Join(s.Dir, t.File)
@@ -98,7 +102,8 @@ func (s *Set) Check(arch string) (string, error) {
 		return "", err
 	}
 	if fmt.Sprintf("sha256:%x", sum.Sum(nil)) != t.Digest {
-		return "", fmt.Errorf("%s is modified or corrupt: its digest does not match %s; copy it again", path, ManifestFile)
+		return "", fmt.Errorf("%s is modified or corrupt: its digest does not match %s; copy it again",
+			path, ManifestFile)
 	}
 	return path, nil
 }

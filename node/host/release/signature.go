@@ -66,7 +66,8 @@ func publicKey(text string) (key minisign.PublicKey, err error) {
 	}
 	line = strings.TrimSpace(line)
 	if strings.Contains(line, "\n") || key.UnmarshalText([]byte(line)) != nil {
-		return key, errors.New("invalid minisign public key: specify the .pub file, or its 56-character line that starts with RW")
+		return key, errors.New("invalid minisign public key: specify the .pub file, " +
+			"or its 56-character line that starts with RW")
 	}
 	return key, nil
 }

@@ -233,7 +233,8 @@ func (b *inbox) put(p workload.Piece) error {
 	}
 	b.queue = append(b.queue, p)
 	if p.Kind == workload.PieceEnd {
-		b.end, b.complete = p.End, true
+		b.end = p.End
+		b.complete = true
 		return io.EOF
 	}
 	return nil
@@ -300,7 +301,8 @@ func Relay(node, asker workload.Wire, fault func(error) workload.StreamEnd) erro
 	}()
 	from, to := pass(n, asker)
 	if from != nil && fault != nil {
-		_ = asker.Send(workload.Piece{Kind: workload.PieceEnd, End: fault(from)}) // the client may have disconnected too
+		// The client may have disconnected too.
+		_ = asker.Send(workload.Piece{Kind: workload.PieceEnd, End: fault(from)})
 	}
 	_ = n.Close()
 	if to == nil {

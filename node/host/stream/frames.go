@@ -93,7 +93,8 @@ func decode(r io.Reader) (p workload.Piece, err error) {
 		return p, nil
 	case workload.PieceResize:
 		if len(b) == 4 {
-			p.Rows, p.Cols = binary.BigEndian.Uint16(b), binary.BigEndian.Uint16(b[2:])
+			p.Rows = binary.BigEndian.Uint16(b)
+			p.Cols = binary.BigEndian.Uint16(b[2:])
 			return p, nil
 		}
 	case workload.PieceCredit:

@@ -14,7 +14,9 @@ import (
 func Attach(ctx context.Context, name, description string, command []string, stdin, stdout, stderr *os.File) error {
 	if !Booted() {
 		child := exec.Command(command[0], command[1:]...)
-		child.Stdin, child.Stdout, child.Stderr = stdin, stdout, stderr
+		child.Stdin = stdin
+		child.Stdout = stdout
+		child.Stderr = stderr
 		if err := child.Start(); err != nil {
 			return err
 		}

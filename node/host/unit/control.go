@@ -121,7 +121,10 @@ func RunOnce(ctx context.Context, name, description, scratch string, command []s
 	if err := os.Remove(out.Name()); err != nil {
 		return err
 	}
-	err = startTransient(ctx, name, description, command, dbus.PropType("oneshot"), property("StandardOutputFileDescriptor", godbus.UnixFD(out.Fd())), property("StandardError", "journal"))
+	err = startTransient(ctx, name, description, command,
+		dbus.PropType("oneshot"),
+		property("StandardOutputFileDescriptor", godbus.UnixFD(out.Fd())),
+		property("StandardError", "journal"))
 	if output, _ := io.ReadAll(io.NewSectionReader(out, 0, 1<<10)); err != nil && len(output) > 0 {
 		return errors.New(strings.TrimSpace(string(output)))
 	}

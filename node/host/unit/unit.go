@@ -123,7 +123,11 @@ func (u *Unit) Install(ctx context.Context) error {
 		err = write(u.path(), service)
 	}
 	if err == nil {
-		err = errors.Join(u.writeDropIn(), write(filepath.Join(u.opts.Root, podmanDropIn), podman), write(filepath.Join(u.opts.Root, journalDropIn), journal))
+		err = errors.Join(
+			u.writeDropIn(),
+			write(filepath.Join(u.opts.Root, podmanDropIn), podman),
+			write(filepath.Join(u.opts.Root, journalDropIn), journal),
+		)
 	}
 	if err != nil {
 		return fmt.Errorf("install %s: %w", Name, err)
@@ -135,10 +139,12 @@ func (u *Unit) Install(ctx context.Context) error {
 // node still starts after a power failure.
 func (u *Unit) Start(ctx context.Context) error {
 	if err := u.opts.Manager.Start(ctx, Name); err != nil {
-		return fmt.Errorf("start %s: %w (for details, run: journalctl --namespace +piccolo -u piccolo -n 50)", Name, err)
+		return fmt.Errorf("start %s: %w (for details, run: journalctl --namespace +piccolo -u piccolo -n 50)",
+			Name, err)
 	}
 	for _, name := range []string{"", "multi-user.target.wants", Name + ".d", "podman.service.d"} {
-		if err := disk.SyncDir(filepath.Join(u.opts.Root, "etc/systemd/system", name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		unitDir := filepath.Join(u.opts.Root, "etc/systemd/system", name)
+		if err := disk.SyncDir(unitDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("sync unit files of %s: %w", Name, err)
 		}
 	}
@@ -260,7 +266,9 @@ func (o Options) DropIn() string {
 	}
 	if o.RunDir != "" && o.RunDir != defaultRunDir {
 		logs := LogDir(o.RunDir)
-		lines = append(lines, "ExecStartPre=-+/bin/mkdir -p -m 0700 "+Quote(logs, true), "ReadWritePaths="+Quote("-"+logs, false))
+		lines = append(lines,
+			"ExecStartPre=-+/bin/mkdir -p -m 0700 "+Quote(logs, true),
+			"ReadWritePaths="+Quote("-"+logs, false))
 	}
 	if len(lines) == 0 {
 		return ""
@@ -331,7 +339,8 @@ func (m machineManager) Reload(ctx context.Context) error {
 func (machineManager) BeginReload(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, launchTimeout)
 	defer cancel()
-	return startTransient(ctx, "piccolo-reload", "Load Piccolo's settings for other units", []string{"/bin/sh", "-c", "systemctl daemon-reload"})
+	command := []string{"/bin/sh", "-c", "systemctl daemon-reload"}
+	return startTransient(ctx, "piccolo-reload", "Load Piccolo's settings for other units", command)
 }
 
 func (m machineManager) Outdated(ctx context.Context, unit string) (outdated bool, err error) {
@@ -417,7 +426,9 @@ const launchTimeout = 10 * time.Second
 // inherit the restrictions of piccolo.service. systemd removes the service when the command exits.
 func Launch(command []string, stream *os.File) error {
 	fd := godbus.UnixFD(stream.Fd())
-	return launch("piccolo-health", "Health checks of Piccolo's containers", command, property("StandardInputFileDescriptor", fd), property("StandardOutputFileDescriptor", fd))
+	return launch("piccolo-health", "Health checks of Piccolo's containers", command,
+		property("StandardInputFileDescriptor", fd),
+		property("StandardOutputFileDescriptor", fd))
 }
 
 // RestoreDropIns rewrites the drop-ins for other units if they are missing or outdated, as when the user has replaced
@@ -431,7 +442,8 @@ func restore(path string, text []byte) error {
 		return nil
 	}
 	const script = `mkdir -p "${1%/*}" && printf %s "$2" >"$1.new" && mv "$1.new" "$1" && systemctl daemon-reload`
-	if err := launch("piccolo-drop-in", "Piccolo's settings for another unit", []string{"/bin/sh", "-c", script, "sh", path, string(text)}); err != nil {
+	command := []string{"/bin/sh", "-c", script, "sh", path, string(text)}
+	if err := launch("piccolo-drop-in", "Piccolo's settings for another unit", command); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
 	return nil
@@ -463,7 +475,10 @@ func hideHomes(program string) []dbus.Property {
 		Optional bool
 		Flags    uint64
 	}
-	return []dbus.Property{property("ProtectHome", "tmpfs"), property("BindReadOnlyPaths", []bind{{From: program, To: program}})}
+	return []dbus.Property{
+		property("ProtectHome", "tmpfs"),
+		property("BindReadOnlyPaths", []bind{{From: program, To: program}}),
+	}
 }
 
 func property(name string, value any) dbus.Property {
@@ -483,8 +498,11 @@ func startTransient(ctx context.Context, name, description string, command []str
 	}
 	return machineManager{}.with(ctx, func(c *dbus.Conn) error {
 		done := make(chan string, 1)
-		_, err := c.StartTransientUnitContext(ctx, name+"-"+strconv.FormatInt(time.Now().UnixNano(), 36)+".service", "fail", append([]dbus.Property{
-			dbus.PropDescription(description), dbus.PropExecStart(words, false), property("CollectMode", "inactive-or-failed"),
+		unitName := name + "-" + strconv.FormatInt(time.Now().UnixNano(), 36) + ".service"
+		_, err := c.StartTransientUnitContext(ctx, unitName, "fail", append([]dbus.Property{
+			dbus.PropDescription(description),
+			dbus.PropExecStart(words, false),
+			property("CollectMode", "inactive-or-failed"),
 		}, more...), done)
 		return await(ctx, done, err)
 	})

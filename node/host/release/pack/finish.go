@@ -32,7 +32,10 @@ func Finish(dir string, m release.Manifest, key *minisign.PrivateKey) error {
 	if err := writeSums(dir); err != nil || key == nil {
 		return err
 	}
-	return errors.Join(sign(filepath.Join(dir, release.ManifestFile), m.Version, key), sign(filepath.Join(dir, SumsFile), m.Version, key))
+	return errors.Join(
+		sign(filepath.Join(dir, release.ManifestFile), m.Version, key),
+		sign(filepath.Join(dir, SumsFile), m.Version, key),
+	)
 }
 
 // sign writes a prehashed signature like minisign does, but omits the timestamp from the comment.

@@ -66,7 +66,11 @@ func NewManifest(root, version string, committed time.Time) (release.Manifest, e
 		return release.Manifest{}, fmt.Errorf("go.mod in %s does not specify an etcd version", root)
 	}
 	return release.Manifest{
-		Version: version, Time: committed.UTC().Truncate(time.Second), Format: topology.Format, OldestFormat: oldestFormat,
-		Store: string(store[1]), Tarballs: map[string]release.Tarball{},
+		Version:      version,
+		Time:         committed.UTC().Truncate(time.Second),
+		Format:       topology.Format,
+		OldestFormat: oldestFormat,
+		Store:        string(store[1]),
+		Tarballs:     map[string]release.Tarball{},
 	}, nil
 }

@@ -49,8 +49,8 @@ func Tarball(dir string, m *release.Manifest, arch string, files Files, level in
 	return err
 }
 
-// Repack writes the unpacked tarball in from, which must contain the running binary, into dir as an unsigned release for
-// one architecture. It includes only the files that SumsFile lists, and verifies them.
+// Repack writes the unpacked tarball in from, which must contain the running binary, into dir as an unsigned release
+// for one architecture. It includes only the files that SumsFile lists, and verifies them.
 func Repack(from, dir string) (*release.Set, error) {
 	source := os.DirFS(from)
 	files := Files{}
@@ -109,10 +109,18 @@ func writeTree(out *tar.Writer, top string, files Files, at time.Time) (size int
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
-		h := &tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o644, Size: int64(len(entries[name])), ModTime: at, Format: tar.FormatGNU}
+		h := &tar.Header{
+			Name:     name,
+			Typeflag: tar.TypeReg,
+			Mode:     0o644,
+			Size:     int64(len(entries[name])),
+			ModTime:  at,
+			Format:   tar.FormatGNU,
+		}
 		switch {
 		case name[len(name)-1] == '/':
-			h.Typeflag, h.Mode = tar.TypeDir, 0o755
+			h.Typeflag = tar.TypeDir
+			h.Mode = 0o755
 		case name == top+"/piccolo" || name == top+"/install.sh":
 			h.Mode = 0o755
 		}

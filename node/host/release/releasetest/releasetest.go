@@ -38,7 +38,7 @@ type Options struct {
 	Time time.Time
 	// Program is the path of the file that is installed as piccolo; by default a script that prints the version.
 	Program string
-	// Key signs the release; by default a new one, which nobody trusts.
+	// Key signs the release; by default a new, untrusted one.
 	Key Key
 	// Arches get the same program each; by default there is only this machine's.
 	Arches []string
@@ -52,11 +52,18 @@ type Options struct {
 func Write(t testing.TB, dir string, o Options) *release.Set {
 	t.Helper()
 	root := sourceRoot(t)
-	m, err := pack.NewManifest(root, cmp.Or(o.Version, "v0.0.1-test"), cmp.Or(o.Time, time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC)))
+	defaultTime := time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC)
+	m, err := pack.NewManifest(root, cmp.Or(o.Version, "v0.0.1-test"), cmp.Or(o.Time, defaultTime))
 	must(t, err)
 	files, err := pack.Source(root)
 	must(t, err)
-	for _, name := range []string{"completions/piccolo.bash", "completions/_piccolo", "completions/piccolo.fish", "licenses/modules.txt"} {
+	placeholders := []string{
+		"completions/piccolo.bash",
+		"completions/_piccolo",
+		"completions/piccolo.fish",
+		"licenses/modules.txt",
+	}
+	for _, name := range placeholders {
 		files[name] = []byte("# a release for tests\n")
 	}
 	files["piccolo"] = []byte("#!/bin/sh\necho piccolo " + m.Version + "\n")
