@@ -11,12 +11,14 @@ import (
 // cluster is ordered by wall clock time.
 func (c *Checker) checkClock(ctx context.Context, _ Gate) finding {
 	// systemd rejects set-time while NTP is enabled.
-	const remedy = "set the clock: timedatectl set-ntp false; timedatectl set-time 'YYYY-MM-DD HH:MM:SS UTC'; timedatectl set-ntp true"
+	const remedy = "set the clock: timedatectl set-ntp false; timedatectl set-time 'YYYY-MM-DD HH:MM:SS UTC'; " +
+		"timedatectl set-ntp true"
 	now := c.probe.now()
 	floor := c.opts.BuildTime
 	shown := now.UTC().Format("2006-01-02 15:04:05 UTC")
 	if now.Before(floor.Add(-clockSkew)) {
-		return fail(remedy, "the clock shows %s, but this binary was built on %s", shown, floor.UTC().Format("2006-01-02"))
+		return fail(remedy, "the clock shows %s, but this binary was built on %s",
+			shown, floor.UTC().Format("2006-01-02"))
 	}
 	if now.After(floor.Add(clockHorizon)) {
 		return fail(remedy, "the clock shows %s, %d years after this binary was built", shown, now.Sub(floor)/year)
@@ -36,7 +38,8 @@ func (c *Checker) checkClock(ctx context.Context, _ Gate) finding {
 	// Read the clock again, because the request to the master may have been slow.
 	skew := c.probe.now().Sub(masters)
 	if skew.Abs() > clockSkew {
-		return fail(remedy+"; if the master's clock is wrong, set that one instead", "the clock shows %s, %s %s the master's", shown, skew.Abs().Round(time.Second), direction(skew))
+		return fail(remedy+"; if the master's clock is wrong, set that one instead",
+			"the clock shows %s, %s %s the master's", shown, skew.Abs().Round(time.Second), direction(skew))
 	}
 	return ok("%s, within %d min of the master's", shown, clockSkew/time.Minute)
 }
@@ -65,7 +68,9 @@ func (c *Checker) checkTimeService(ctx context.Context, _ Gate) finding {
 		return ok("no time service found, but the kernel clock is synchronized")
 	}
 	if c.find("systemd-timesyncd.service", "/usr/lib/systemd/system", "/lib/systemd/system") != "" {
-		return c.withSystemd(warn("systemctl enable --now systemd-timesyncd", "systemd-timesyncd is installed but not running"), FixTimeService)
+		stopped := warn("systemctl enable --now systemd-timesyncd", "systemd-timesyncd is installed but not running")
+		return c.withSystemd(stopped, FixTimeService)
 	}
-	return warn("apt-get install -y systemd-timesyncd", "no time service is running: a board without a clock battery loses the time when powered off")
+	return warn("apt-get install -y systemd-timesyncd",
+		"no time service is running: a board without a clock battery loses the time when powered off")
 }

@@ -19,12 +19,23 @@ type Thresholds struct {
 // Deprecated: The limits are not configurable.
 func DefaultThresholds() Thresholds {
 	return Thresholds{
-		LoadWarn: 2, LoadPressure: Band{Enter: 32, Leave: 16},
-		MemorySize: 384 * MiB, MemoryJoin: 64 * MiB, MemoryWarn: 128 * MiB, MemoryPressure: Band{Enter: 32 * MiB, Leave: 48 * MiB},
-		DataJoin: 256 * MiB, DataWarn: 1024 * MiB, DataPressure: Band{Enter: 128 * MiB, Leave: 192 * MiB},
-		PodmanJoin: 512 * MiB, PodmanWarn: 2048 * MiB, PodmanPressure: Band{Enter: 256 * MiB, Leave: 384 * MiB},
-		InodesWarn: 10, InodesPressure: Band{Enter: 2, Leave: 4},
-		FsyncWarn: 50 * time.Millisecond, ClockSkew: 5 * time.Minute, ClockHorizon: 10 * 365 * 24 * time.Hour,
+		LoadWarn:        2,
+		LoadPressure:    Band{Enter: 32, Leave: 16},
+		MemorySize:      384 * MiB,
+		MemoryJoin:      64 * MiB,
+		MemoryWarn:      128 * MiB,
+		MemoryPressure:  Band{Enter: 32 * MiB, Leave: 48 * MiB},
+		DataJoin:        256 * MiB,
+		DataWarn:        1024 * MiB,
+		DataPressure:    Band{Enter: 128 * MiB, Leave: 192 * MiB},
+		PodmanJoin:      512 * MiB,
+		PodmanWarn:      2048 * MiB,
+		PodmanPressure:  Band{Enter: 256 * MiB, Leave: 384 * MiB},
+		InodesWarn:      10,
+		InodesPressure:  Band{Enter: 2, Leave: 4},
+		FsyncWarn:       50 * time.Millisecond,
+		ClockSkew:       5 * time.Minute,
+		ClockHorizon:    10 * 365 * 24 * time.Hour,
 		TemperatureWarn: 80,
 	}
 }

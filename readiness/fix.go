@@ -93,7 +93,12 @@ func (c *Checker) Fix(ctx context.Context, report Report) []FixResult {
 		case known:
 			out = append(out, c.apply(ctx, r, remedy))
 		case r.Severity.Bad() && r.Mend != "":
-			out = append(out, FixResult{Check: r.Check, Outcome: OutcomeManual, Detail: r.Mend, RebootNeeded: r.RebootNeeded})
+			out = append(out, FixResult{
+				Check:        r.Check,
+				Outcome:      OutcomeManual,
+				Detail:       r.Mend,
+				RebootNeeded: r.RebootNeeded,
+			})
 		}
 	}
 	return out
@@ -202,7 +207,8 @@ func (c *Checker) fixMemoryCgroup(context.Context) (string, bool, error) {
 	if err := c.opts.System.WriteFile(path, []byte(edited), 0o644); err != nil {
 		return "", false, fmt.Errorf("edit %s: %w", file, err)
 	}
-	return fmt.Sprintf("%s now has '%s' (backup: %s%s); reboot to apply it", file, cgroupOptions, file, backupSuffix), true, nil
+	detail := fmt.Sprintf("%s now has '%s' (backup: %s%s); reboot to apply it", file, cgroupOptions, file, backupSuffix)
+	return detail, true, nil
 }
 
 func (c *Checker) fixCreateDataDir(context.Context) (string, bool, error) {

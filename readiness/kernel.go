@@ -29,7 +29,8 @@ func (c *Checker) checkOverlay(context.Context, Gate) finding {
 	if c.module("overlay", "CONFIG_OVERLAY_FS") == featureModule {
 		return warn("modprobe overlay", "the overlay module is not loaded").with(FixLoadOverlay)
 	}
-	return fail("boot a kernel with CONFIG_OVERLAY_FS, such as your distribution's; without it every container is a full copy of its image",
+	return fail("boot a kernel with CONFIG_OVERLAY_FS, such as your distribution's; "+
+		"without it every container is a full copy of its image",
 		"the kernel has no overlay file system")
 }
 
@@ -48,7 +49,8 @@ func (c *Checker) checkFirewall(context.Context, Gate) finding {
 	iptables := c.module("ip_tables", "CONFIG_IP_NF_IPTABLES")
 	switch {
 	case nft == featureAbsent && iptables == featureAbsent:
-		return fail("boot a kernel with CONFIG_NF_TABLES, such as your distribution's", "the kernel has neither nf_tables nor ip_tables; only containers on the host network would work")
+		return fail("boot a kernel with CONFIG_NF_TABLES, such as your distribution's",
+			"the kernel has neither nf_tables nor ip_tables; only containers on the host network would work")
 	case nft > featureAbsent:
 		return ok("nf_tables in the kernel")
 	case iptables > featureAbsent:
@@ -179,7 +181,8 @@ func judgeArchitecture(goarch, goarm string, b board) finding {
 		return fail("boot a kernel with a page size of 4, 16 or 64 KiB", "%s: the page size is too large", found)
 	// SystemCallArchitectures=native in piccolo.service allows only the system calls of systemd's own architecture.
 	case release == "arm64" && b.machine == "aarch64" && b.userland == 32:
-		return fail("install a 64-bit system, or the armv7 tarball", "%s: systemd would kill the service (SIGSYS)", found)
+		return fail("install a 64-bit system, or the armv7 tarball",
+			"%s: systemd would kill the service (SIGSYS)", found)
 	case isArm(release) && suits == "arm64" && b.userland == 64:
 		return fail(take, "%s: systemd would kill the service (SIGSYS)", found)
 	case release == "armv7" && suits == "armv6":
@@ -189,9 +192,12 @@ func judgeArchitecture(goarch, goarm string, b board) finding {
 	case release != suits && !(release == "386" && suits == "amd64"):
 		return fail(take, "%s: built for a different processor", found)
 	case isArm(release) && b.pageSize > 4096:
-		return warn("boot the kernel with 4 KiB pages (Raspberry Pi 5: kernel=kernel8.img in config.txt) or install a 64-bit system", "%s: many 32-bit programs in containers fail to start with this page size", found)
+		return warn("boot the kernel with 4 KiB pages (Raspberry Pi 5: kernel=kernel8.img in config.txt) "+
+			"or install a 64-bit system",
+			"%s: many 32-bit programs in containers fail to start with this page size", found)
 	case b.pageSize > 4096:
-		return ok("%s (an image that fails with \"unsupported system page size\" needs kernel=kernel8.img in config.txt)", found)
+		return ok("%s (an image that fails with \"unsupported system page size\" needs kernel=kernel8.img in config.txt)",
+			found)
 	}
 	return ok("%s", found)
 }
@@ -213,11 +219,15 @@ func (c *Checker) checkMemoryCgroup(context.Context, Gate) finding {
 	known, enabled := parseCgroups(c.read("/proc/cgroups"))
 	cmdline := c.read("/proc/cmdline")
 	if known && enabled && !memoryDisabled(cmdline) {
-		return fail("let systemd mount it: remove systemd.legacy_systemd_cgroup_controller and similar options from the kernel command line, then reboot",
+		return fail("let systemd mount it: "+
+			"remove systemd.legacy_systemd_cgroup_controller and similar options from the kernel command line, "+
+			"then reboot",
 			"the kernel has the memory cgroup, but it is neither mounted (v1) nor in cgroup.controllers (v2)")
 	}
 	if !c.raspberry() {
-		return fail("remove cgroup_disable=memory from the kernel command line (GRUB: GRUB_CMDLINE_LINUX in /etc/default/grub, then update-grub), add "+cgroupOptions+" if that option was not set, and reboot",
+		return fail("remove cgroup_disable=memory from the kernel command line "+
+			"(GRUB: GRUB_CMDLINE_LINUX in /etc/default/grub, then update-grub), "+
+			"add "+cgroupOptions+" if that option was not set, and reboot",
 			"the memory cgroup is disabled")
 	}
 	return c.raspberryRemedy()
@@ -235,7 +245,8 @@ func (c *Checker) raspberryRemedy() finding {
 	case err != nil:
 		f.remedy += fmt.Sprintf(" (edit it manually: %v)", err)
 	case edited == c.read(file):
-		f.remedy = "reboot: " + file + " already has the options. If you have already rebooted, the kernel was booted from another partition"
+		f.remedy = "reboot: " + file + " already has the options. " +
+			"If you have already rebooted, the kernel was booted from another partition"
 	default:
 		f.fix = FixMemoryCgroup
 	}
@@ -246,11 +257,15 @@ func (c *Checker) raspberryRemedy() finding {
 // /boot before. Debian 12 leaves a placeholder of the same name in /boot.
 func (c *Checker) bootFile(name string) string {
 	prefixed := OSPrefix(c.read("/boot/firmware/config.txt")) + name
-	return cmp.Or(c.find(prefixed, "/boot/firmware"), c.find(name, "/boot/firmware", "/boot"), filepath.Join("/boot/firmware", name))
+	return cmp.Or(
+		c.find(prefixed, "/boot/firmware"),
+		c.find(name, "/boot/firmware", "/boot"),
+		filepath.Join("/boot/firmware", name),
+	)
 }
 
-// OSPrefix returns what a Raspberry Pi's config.txt puts before the names of the kernel and cmdline.txt in a normal boot,
-// such as "current/" on Ubuntu.
+// OSPrefix returns what a Raspberry Pi's config.txt puts before the names of the kernel and cmdline.txt in a normal
+// boot, such as "current/" on Ubuntu.
 func OSPrefix(config string) (prefix string) {
 	trial := false
 	for line := range strings.Lines(config) {
@@ -358,7 +373,8 @@ func EnableMemoryCgroup(text string) (string, error) {
 	}
 	out := joinCmdline(head) + joinCmdline(tail) + line[len(joinCmdline(tokens)):]
 	if out != line && len(out) > maxCmdline {
-		return text, fmt.Errorf("%w: with the new options it would be %d bytes long, but the kernel's limit is %d", ErrCmdline, len(out), maxCmdline)
+		return text, fmt.Errorf("%w: with the new options it would be %d bytes long, but the kernel's limit is %d",
+			ErrCmdline, len(out), maxCmdline)
 	}
 	return out + end, nil
 }

@@ -90,11 +90,13 @@ func masterRemedy(err error, addr string) string {
 	case errors.As(err, &dns):
 		return fmt.Sprintf("cannot resolve %s: use the master's IP address", host)
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Sprintf("the host is up but nothing is listening on port %s: check the port number, and run 'piccolo status' on the master", port)
+		return fmt.Sprintf("the host is up but nothing is listening on port %s: check the port number, "+
+			"and run 'piccolo status' on the master", port)
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
 		return fmt.Sprintf("no route to %s: check the cable, Wi-Fi and 'ip route get %s'", host, host)
 	}
-	return fmt.Sprintf("no response from %s: check that it is powered on, that 'ping %s' works and that no firewall blocks TCP port %s", host, host, port)
+	return fmt.Sprintf("no response from %s: "+
+		"check that it is powered on, that 'ping %s' works and that no firewall blocks TCP port %s", host, host, port)
 }
 
 // checkGossip is a placeholder. `piccolo join` performs the check itself, once it has the gossip key.
@@ -103,16 +105,19 @@ func (c *Checker) checkGossip(context.Context, Gate) finding {
 }
 
 // OverlapMend is the remedy for a cluster network that overlaps one of the board's networks.
-const OverlapMend = "change the local network's address range on its router, or create the cluster with another range: 'piccolo init --network'"
+const OverlapMend = "change the local network's address range on its router, " +
+	"or create the cluster with another range: 'piccolo init --network'"
 
 // checkClusterNetwork only warns, because an app on a single node works without the cluster network.
 func (c *Checker) checkClusterNetwork(context.Context, Gate) finding {
 	if c.module("wireguard", "CONFIG_WIREGUARD") == featureAbsent && c.module("tun", "CONFIG_TUN") == featureAbsent {
-		return warn("boot a kernel with CONFIG_WIREGUARD or CONFIG_TUN, such as your distribution's", "the kernel has neither WireGuard nor TUN; services can only reach services on the same node")
+		return warn("boot a kernel with CONFIG_WIREGUARD or CONFIG_TUN, such as your distribution's",
+			"the kernel has neither WireGuard nor TUN; services can only reach services on the same node")
 	}
 	if c.opts.Diverted != nil {
 		if found := c.opts.Diverted(); found != "" {
-			return warn("run 'ip rule' to find the rule that precedes Piccolo's, then exclude the cluster's range in the VPN that adds it", "%s", found)
+			return warn("run 'ip rule' to find the rule that precedes Piccolo's, "+
+				"then exclude the cluster's range in the VPN that adds it", "%s", found)
 		}
 	}
 	if c.opts.Overlap == nil {

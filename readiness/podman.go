@@ -16,7 +16,8 @@ import (
 // minPodman is the oldest supported major version of Podman.
 const minPodman = 4
 
-const podmanHangs = "the board is busy, or Podman is starting: try again; if that does not help, systemctl restart podman.service (containers keep running) and see 'journalctl -u podman'"
+const podmanHangs = "the board is busy, or Podman is starting: try again; " +
+	"if that does not help, systemctl restart podman.service (containers keep running) and see 'journalctl -u podman'"
 
 func (c *Checker) checkPodman(ctx context.Context, _ Gate) finding {
 	down := func(f finding) finding { return f.raising(topology.ReasonPodmanDown, zoneOver) }
@@ -30,7 +31,8 @@ func (c *Checker) checkPodman(ctx context.Context, _ Gate) finding {
 	text, err := c.opts.PodmanVersion(ctx)
 	switch {
 	case err != nil && !installed:
-		return down(fail("apt-get install -y podman", "Podman is not installed, and its socket is not responding: %v", err))
+		return down(fail("apt-get install -y podman",
+			"Podman is not installed, and its socket is not responding: %v", err))
 	case errors.Is(err, context.DeadlineExceeded):
 		return down(fail(podmanHangs, "the Podman service is not responding: %v", err))
 	case err != nil:
@@ -41,7 +43,8 @@ func (c *Checker) checkPodman(ctx context.Context, _ Gate) finding {
 		return down(fail("reinstall it: apt-get install -y --reinstall podman", "Podman service: %v", err))
 	}
 	if major < minPodman {
-		return down(fail("upgrade the system to Debian 12 (bookworm) or later, which includes Podman 4.3; 'apt-get install -y podman' is not enough on Debian 11",
+		return down(fail("upgrade the system to Debian 12 (bookworm) or later, which includes Podman 4.3; "+
+			"'apt-get install -y podman' is not enough on Debian 11",
 			"Podman %s is older than %d.0", text, minPodman))
 	}
 	return ok("Podman %s is responding", text)
@@ -78,7 +81,9 @@ func podmanMajor(text string) (int, error) {
 }
 
 // useNetavark switches Podman from CNI to netavark. Otherwise Podman stays with the backend that it first used.
-const useNetavark = `mkdir -p /etc/containers/containers.conf.d; printf '[network]\nnetwork_backend = "netavark"\n' >/etc/containers/containers.conf.d/netavark.conf; systemctl restart podman.service`
+const useNetavark = `mkdir -p /etc/containers/containers.conf.d; ` +
+	`printf '[network]\nnetwork_backend = "netavark"\n' >/etc/containers/containers.conf.d/netavark.conf; ` +
+	`systemctl restart podman.service`
 
 // checkPodmanNetwork looks for Podman's network helpers, which Debian's podman package only recommends.
 func (c *Checker) checkPodmanNetwork(ctx context.Context, _ Gate) finding {
@@ -110,20 +115,23 @@ func (c *Checker) checkPodmanNetwork(ctx context.Context, _ Gate) finding {
 	}
 	switch {
 	case backend == "cni" && len(missing) > 0:
-		return fail(install+"; "+useNetavark, "Podman uses CNI, with which only the first container of an app starts; not installed: %s", found)
+		return fail(install+"; "+useNetavark,
+			"Podman uses CNI, with which only the first container of an app starts; not installed: %s", found)
 	case backend == "cni":
 		return fail(useNetavark, "Podman uses CNI, with which only the first container of an app starts")
 	case len(missing) > 0:
 		return fail(install, "not installed: %s; container networking will not work", found)
 	case !dns:
-		return warn("apt-get install -y aardvark-dns", "aardvark-dns is not installed; without it containers cannot resolve each other's names")
+		return warn("apt-get install -y aardvark-dns",
+			"aardvark-dns is not installed; without it containers cannot resolve each other's names")
 	}
 	return ok("netavark with %s, and aardvark-dns", driver)
 }
 
 // podmanHelper returns the path of a Podman helper binary, or "" if it is not installed.
 func (c *Checker) podmanHelper(name string) string {
-	return c.find(name, "/usr/local/libexec/podman", "/usr/local/lib/podman", "/usr/libexec/podman", "/usr/lib/podman") // Podman's search order
+	// This is Podman's search order.
+	return c.find(name, "/usr/local/libexec/podman", "/usr/local/lib/podman", "/usr/libexec/podman", "/usr/lib/podman")
 }
 
 // firewallDriver returns netavark's firewall backend: iptables up to Debian 12, and nftables after that.
@@ -132,7 +140,8 @@ func (c *Checker) firewallDriver(ctx context.Context, netavark string) string {
 		var version struct {
 			Driver string `json:"default_fw_driver"`
 		}
-		if err := json.Unmarshal(c.probe.netavark(ctx, c.path(netavark)), &version); err == nil && version.Driver == "nftables" {
+		output := c.probe.netavark(ctx, c.path(netavark))
+		if err := json.Unmarshal(output, &version); err == nil && version.Driver == "nftables" {
 			return "nftables"
 		}
 		return "iptables"

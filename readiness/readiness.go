@@ -218,7 +218,8 @@ func (c *Checker) start(ctx context.Context, gate Gate, s spec) <-chan Result {
 		defer cancel()
 		began := time.Now()
 		f := c.await(ctx, gate, s)
-		c.opts.Logger.Debug("readiness check done", "check", s.name, "gate", gate, "severity", f.severity, "took", time.Since(began))
+		c.opts.Logger.Debug("readiness check done",
+			"check", s.name, "gate", gate, "severity", f.severity, "took", time.Since(began))
 		result := s.result(gate, f)
 		result.timedOut = errors.Is(ctx.Err(), context.DeadlineExceeded)
 		out <- result
@@ -299,10 +300,20 @@ type probe struct {
 // machineProbe returns a probe for the real machine.
 func machineProbe() probe {
 	return probe{
-		now: time.Now, hostname: os.Hostname, machine: host.KernelArch, clockSynced: ClockSynced,
-		usage: disk.UsageWithContext, readOnly: mountedReadOnly, fsync: timeWrites, await: awaitContent, netavark: netavarkVersion,
-		connect: connectSocket, savesPower: savesPower,
-		pageSize: os.Getpagesize(), goarch: runtime.GOARCH, goarm: buildSetting("GOARM"),
+		now:         time.Now,
+		hostname:    os.Hostname,
+		machine:     host.KernelArch,
+		clockSynced: ClockSynced,
+		usage:       disk.UsageWithContext,
+		readOnly:    mountedReadOnly,
+		fsync:       timeWrites,
+		await:       awaitContent,
+		netavark:    netavarkVersion,
+		connect:     connectSocket,
+		savesPower:  savesPower,
+		pageSize:    os.Getpagesize(),
+		goarch:      runtime.GOARCH,
+		goarm:       buildSetting("GOARM"),
 	}
 }
 

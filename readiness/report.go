@@ -155,7 +155,8 @@ func Conditions(active topology.Reasons, report Report) topology.Reasons {
 	if report.Gate != GateRunning {
 		return active.With()
 	}
-	raised, held := topology.Reasons{}, topology.Reasons{}
+	raised := topology.Reasons{}
+	held := topology.Reasons{}
 	covered := topology.Reasons{}
 	for _, res := range report.Results {
 		covered = covered.With(coveredBy(res.Check)...)

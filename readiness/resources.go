@@ -37,7 +37,8 @@ func (c *Checker) checkMemorySize(ctx context.Context, _ Gate) finding {
 	}
 	remedy := "use a board with at least 512 MB"
 	if c.raspberry() {
-		remedy += fmt.Sprintf("; if this one has 512 MB, reduce the GPU's share: set gpu_mem=16 in %s, then reboot", c.bootFile("config.txt"))
+		remedy += fmt.Sprintf("; if this one has 512 MB, reduce the GPU's share: set gpu_mem=16 in %s, then reboot",
+			c.bootFile("config.txt"))
 	}
 	return fail(remedy, "%s, less than the %s that Linux reports on a 512 MB board", mib(m.Total), mib(memorySize))
 }
@@ -55,7 +56,8 @@ func (c *Checker) checkMemoryAvailable(ctx context.Context, gate Gate) finding {
 	case gate != GateRunning && m.Available < memoryJoin:
 		return fail(remedy, "%s, at least %s are needed", found, mib(memoryJoin))
 	case gate == GateRunning && z == zoneOver:
-		return fail(remedy, "%s, limit %.0f MiB", found, memoryPressure.Enter/MiB).raising(topology.ReasonMemoryPressure, z)
+		return fail(remedy, "%s, limit %.0f MiB", found, memoryPressure.Enter/MiB).
+			raising(topology.ReasonMemoryPressure, z)
 	case m.Available < memoryWarn || z != zoneClear:
 		return warn(remedy, "%s", found).raising(topology.ReasonMemoryPressure, z)
 	}
@@ -74,14 +76,16 @@ func (c *Checker) checkLoad(ctx context.Context, gate Gate) finding {
 	if err != nil || cores < 1 {
 		cores = 1
 	}
-	one, five := avg.Load1/float64(cores), avg.Load5/float64(cores)
+	one := avg.Load1 / float64(cores)
+	five := avg.Load5 / float64(cores)
 	busy := one
 	if gate != GateJoin { // the daemon often starts right after packages were installed
 		busy = five
 	}
 	found := fmt.Sprintf("%.2f per core (5 min: %.2f, %d cores)", one, five, cores)
 	if busy >= loadWarn {
-		return warn("find the busy processes with 'top' (state D means waiting for the disk); move work to another node", "%s", found)
+		return warn("find the busy processes with 'top' (state D means waiting for the disk); "+
+			"move work to another node", "%s", found)
 	}
 	return ok("%s", found)
 }
@@ -120,8 +124,10 @@ type diskLimits struct {
 
 // String describes the thresholds for the documentation.
 func (l diskLimits) String() string {
-	return fmt.Sprintf("join: error < %s or ≤ %g %% inodes free; warning < %s or < %d %% inodes; running: %s; inodes raised ≤ %g %%, cleared ≥ %g %%; read-only: error",
-		mib(l.join), inodesPressure.Enter, mib(l.warn), inodesWarn, l.pressure.mib(), inodesPressure.Enter, inodesPressure.Leave)
+	return fmt.Sprintf("join: error < %s or ≤ %g %% inodes free; warning < %s or < %d %% inodes; running: %s; "+
+		"inodes raised ≤ %g %%, cleared ≥ %g %%; read-only: error",
+		mib(l.join), inodesPressure.Enter, mib(l.warn), inodesWarn,
+		l.pressure.mib(), inodesPressure.Enter, inodesPressure.Leave)
 }
 
 func (c *Checker) checkDataDisk(ctx context.Context, gate Gate) finding {
@@ -143,7 +149,8 @@ func (c *Checker) checkDisk(ctx context.Context, gate Gate, path string, l diskL
 		return fail("check the disk: 'dmesg | tail'", "file system of %s: %v", at, err).raising("", zoneHold)
 	}
 	if readOnly {
-		return fail(fmt.Sprintf("find the cause with 'dmesg | grep -i remount' (the SD card may be failing), then run 'mount -o remount,rw $(findmnt -no TARGET -T %s)'", at),
+		return fail(fmt.Sprintf("find the cause with 'dmesg | grep -i remount' (the SD card may be failing), "+
+			"then run 'mount -o remount,rw $(findmnt -no TARGET -T %s)'", at),
 			"the file system of %s is read-only", at).raising(topology.ReasonReadinessFailed, zoneOver)
 	}
 	u, err := c.probe.usage(ctx, at)
@@ -164,9 +171,11 @@ func judgeDisk(gate Gate, found string, free uint64, inodes float64, l diskLimit
 	case gate != GateRunning && free < l.join:
 		return fail(l.remedy, "%s: at least %s are needed", found, mib(l.join))
 	case gate != GateRunning && inodes <= inodesPressure.Enter:
-		return fail(l.remedy+"; many small files use up the inodes", "%s: more than %g %% of inodes must be free", found, inodesPressure.Enter)
+		return fail(l.remedy+"; many small files use up the inodes",
+			"%s: more than %g %% of inodes must be free", found, inodesPressure.Enter)
 	case gate == GateRunning && z == zoneOver:
-		return fail(l.remedy, "%s: limit %.0f MiB and %g %% of inodes", found, l.pressure.Enter/MiB, inodesPressure.Enter).
+		return fail(l.remedy, "%s: limit %.0f MiB and %g %% of inodes",
+			found, l.pressure.Enter/MiB, inodesPressure.Enter).
 			raising(topology.ReasonDiskPressure, z)
 	case free < l.warn || inodes < inodesWarn || z != zoneClear:
 		return warn(l.remedy, "%s", found).raising(topology.ReasonDiskPressure, z)
@@ -206,7 +215,8 @@ func (c *Checker) checkDataDir(context.Context, Gate) finding {
 			"%s is owned by user %d, but piccolo is running as user %d", dir, owner.Uid, os.Geteuid())
 	}
 	if info.Mode().Perm()&0o077 != 0 {
-		return warn("chmod 0700 "+dir, "%s has mode %#o: others can read the node's keys", dir, info.Mode().Perm()).with(FixRestrictDataDir)
+		return warn("chmod 0700 "+dir, "%s has mode %#o: others can read the node's keys", dir, info.Mode().Perm()).
+			with(FixRestrictDataDir)
 	}
 	return ok("%s, mode %#o", dir, info.Mode().Perm())
 }
@@ -224,18 +234,21 @@ func (c *Checker) checkFsync(ctx context.Context, _ Gate) finding {
 	took, err := c.probe.fsync(ctx, dir)
 	switch {
 	case errors.Is(err, syscall.ENOSPC):
-		return fail("free up space: 'podman image prune --all', 'journalctl --vacuum-size=50M'", "%s is full: cannot write %d bytes", dir, fsyncBytes)
+		return fail("free up space: 'podman image prune --all', 'journalctl --vacuum-size=50M'",
+			"%s is full: cannot write %d bytes", dir, fsyncBytes)
 	case errors.Is(err, syscall.EROFS):
 		return fail("find the cause with 'dmesg | grep -i remount', then remount it read-write", "%s is read-only", dir)
 	case err != nil:
-		return fail("run this as root; if you already are root, check the disk with 'dmesg | tail'", "write in %s: %v", dir, err)
+		return fail("run this as root; if you already are root, check the disk with 'dmesg | tail'",
+			"write in %s: %v", dir, err)
 	}
 	slices.Sort(took)
 	median := took[len(took)/2]
 	found := fmt.Sprintf("%s for a synced write of %d bytes (median of %d, worst %s) in %s",
 		roundTime(median), fsyncBytes, len(took), roundTime(took[len(took)-1]), dir)
 	if median > fsyncWarn {
-		return warn("use a class A2 SD card or an SSD for the data directory; a master on this disk will be slow", "%s, over %s", found, fsyncWarn)
+		return warn("use a class A2 SD card or an SSD for the data directory; a master on this disk will be slow",
+			"%s, over %s", found, fsyncWarn)
 	}
 	return ok("%s", found)
 }

@@ -15,8 +15,8 @@ import (
 
 const systemBus = "/run/dbus/system_bus_socket"
 
-// checkBus looks for D-Bus, which Debian's podman package only recommends. crun asks systemd for each container's cgroup
-// through it.
+// checkBus looks for D-Bus, which Debian's podman package only recommends. crun asks systemd for each container's
+// cgroup through it.
 func (c *Checker) checkBus(ctx context.Context, _ Gate) finding {
 	if !c.exists("/run/systemd/system") || !c.program("crun") {
 		return ok("not needed without systemd and crun")
@@ -28,7 +28,8 @@ func (c *Checker) checkBus(ctx context.Context, _ Gate) finding {
 	if c.find("dbus.socket", "/usr/lib/systemd/system", "/lib/systemd/system") == "" {
 		return fail("apt-get install -y dbus", "D-Bus is not installed, so no container can start")
 	}
-	return fail("systemctl unmask dbus.socket dbus.service; systemctl start dbus.socket dbus.service", "no container can start without D-Bus: %v", err).with(FixSystemBus)
+	return fail("systemctl unmask dbus.socket dbus.service; systemctl start dbus.socket dbus.service",
+		"no container can start without D-Bus: %v", err).with(FixSystemBus)
 }
 
 func connectSocket(ctx context.Context, path string) error {
@@ -52,7 +53,8 @@ func (c *Checker) checkNetworkManager(context.Context, Gate) finding {
 	case !c.usesNetworkManager():
 		return ok("not in use")
 	case !c.exists(networkManagerFile):
-		return warn("piccolo check --fix", "NetworkManager may detach containers from their networks, because %s is missing", networkManagerFile).with(FixNetworkManager)
+		return warn("piccolo check --fix", "NetworkManager may detach containers from their networks, "+
+			"because %s is missing", networkManagerFile).with(FixNetworkManager)
 	}
 	return ok("configured by %s", networkManagerFile)
 }
@@ -95,7 +97,8 @@ func (c *Checker) radios(ctx context.Context) (all, saving []string) {
 }
 
 func savesPower(ctx context.Context, iw, device string) bool {
-	out, _ := exec.CommandContext(ctx, iw, "dev", device, "get", "power_save").Output() // fails if the driver has no power saving
+	// The command fails if the driver has no power saving.
+	out, _ := exec.CommandContext(ctx, iw, "dev", device, "get", "power_save").Output()
 	return strings.Contains(string(out), "Power save: on")
 }
 
@@ -104,10 +107,12 @@ func (c *Checker) checkWiFi(ctx context.Context, _ Gate) finding {
 	case len(all) == 0:
 		return ok("no Wi-Fi connection")
 	case c.iw() == "":
-		return warn("apt-get install -y iw", "cannot read the power saving mode of %s without iw", strings.Join(all, ", "))
+		return warn("apt-get install -y iw",
+			"cannot read the power saving mode of %s without iw", strings.Join(all, ", "))
 	case len(saving) > 0:
 		return warn("piccolo check --fix, or until the next boot: iw dev "+saving[0]+" set power_save off",
-			"%s saves power, which can delay packets until the node counts as lost", strings.Join(saving, ", ")).with(FixWiFiPower)
+			"%s saves power, which can delay packets until the node counts as lost", strings.Join(saving, ", ")).
+			with(FixWiFiPower)
 	}
 	return ok("power saving is off")
 }
@@ -122,10 +127,12 @@ func (c *Checker) fixWiFi(ctx context.Context) (string, bool, error) {
 			return "", false, err
 		}
 	}
-	file, content := networkManagerFile, networkManagerConfig
+	file := networkManagerFile
+	content := networkManagerConfig
 	if !c.usesNetworkManager() {
 		file = wifiRuleFile
-		content = `ACTION=="add", SUBSYSTEM=="net", ENV{DEVTYPE}=="wlan", RUN+="` + c.iw() + ` dev $name set power_save off"` + "\n"
+		content = `ACTION=="add", SUBSYSTEM=="net", ENV{DEVTYPE}=="wlan", ` +
+			`RUN+="` + c.iw() + ` dev $name set power_save off"` + "\n"
 	}
 	if !c.exists(file) {
 		if err := c.install(file, content); err != nil {
@@ -135,8 +142,8 @@ func (c *Checker) fixWiFi(ctx context.Context) (string, bool, error) {
 	return "turned Wi-Fi power saving off; " + file + " does so at every boot", len(saving) > 0, nil
 }
 
-// checkPersistence looks for storage in memory. A tmpfs is the user's choice for one directory, but an overlay looks like
-// a disk.
+// checkPersistence looks for storage in memory. A tmpfs is the user's choice for one directory, but an
+// overlay looks like a disk.
 func (c *Checker) checkPersistence(context.Context, Gate) finding {
 	mounts := c.read("/proc/self/mounts")
 	result := ok("not in memory")
@@ -149,7 +156,8 @@ func (c *Checker) checkPersistence(context.Context, Gate) finding {
 			_, upper, _ := strings.Cut(options, "upperdir=")
 			upper, _, _ = strings.Cut(upper, ",")
 			if below, _ := mountOf(mounts, upper); inMemory(below) {
-				return fail("turn the overlay off ('raspi-config nonint disable_overlayfs' on a Raspberry Pi) and reboot, or mount a disk at "+dir,
+				return fail("turn the overlay off ('raspi-config nonint disable_overlayfs' on a Raspberry Pi) and reboot, "+
+					"or mount a disk at "+dir,
 					"%s is on an overlay in memory: a reboot erases it", dir)
 			}
 		} else if inMemory(kind) {
@@ -167,7 +175,9 @@ func mountOf(mounts, path string) (kind, options string) {
 	for line := range strings.Lines(mounts) {
 		f := strings.Fields(line)
 		if len(f) >= 4 && len(f[1]) >= longest && strings.HasPrefix(path+"/", strings.TrimSuffix(f[1], "/")+"/") {
-			kind, options, longest = f[2], f[3], len(f[1])
+			kind = f[2]
+			options = f[3]
+			longest = len(f[1])
 		}
 	}
 	return kind, options

@@ -43,7 +43,8 @@ func (f finding) with(fix FixID) finding { f.fix = fix; return f }
 
 // raising returns f with a condition. A finding that holds or raises a condition is at least a warning.
 func (f finding) raising(reason topology.Reason, z zone) finding {
-	f.reason, f.zone = reason, z
+	f.reason = reason
+	f.zone = z
 	return f
 }
 
@@ -100,13 +101,15 @@ func (s spec) result(gate Gate, f finding) Result {
 // hung returns the finding of a check that timed out.
 func (s spec) hung(after time.Duration, why string) finding {
 	if s.computes {
-		return warn("run 'piccolo check' again when the board is less busy", "timed out after %s", after.Round(time.Millisecond))
+		return warn("run 'piccolo check' again when the board is less busy",
+			"timed out after %s", after.Round(time.Millisecond))
 	}
 	if s.running == SeverityWarning && s.join == SeverityWarning && len(s.reasons) == 0 {
 		// A warning would raise an alert with the check's name, such as under_voltage, for a board that is only busy.
 		return skip("no result after %s: %s", after.Round(time.Millisecond), why)
 	}
-	remedy := "the board is busy: run 'piccolo check' again; if it also times out on an idle board, check 'dmesg | tail' for disk and mount errors"
+	remedy := "the board is busy: run 'piccolo check' again; " +
+		"if it also times out on an idle board, check 'dmesg | tail' for disk and mount errors"
 	if s.hangRaises {
 		remedy = podmanHangs
 	}
@@ -167,9 +170,10 @@ func table() []spec {
 			reasons: topology.Reasons{topology.ReasonMemoryPressure},
 			timeout: quick,
 			run:     (*Checker).checkMemoryAvailable,
-			limits:  fmt.Sprintf("join: error < %s; warning < %s; running: %s", mib(memoryJoin), mib(memoryWarn), memoryPressure.mib()),
-			asks:    "Is enough memory available for the agent and Podman?",
-			remedy:  "stop unneeded processes",
+			limits: fmt.Sprintf("join: error < %s; warning < %s; running: %s",
+				mib(memoryJoin), mib(memoryWarn), memoryPressure.mib()),
+			asks:   "Is enough memory available for the agent and Podman?",
+			remedy: "stop unneeded processes",
 		},
 		{
 			name:    "cpu_load",
@@ -308,9 +312,11 @@ func table() []spec {
 			running: SeverityWarning,
 			timeout: quick,
 			run:     (*Checker).checkClusterNetwork,
-			limits:  "WireGuard or TUN in the kernel; after joining: no local address or route overlaps the cluster network's range, and no routing rule diverts that range",
-			asks:    "Can the board join [the cluster network](network.md)?",
-			remedy:  "[network.md](reference/network.md#ports-and-firewalls)",
+			limits: "WireGuard or TUN in the kernel; after joining: " +
+				"no local address or route overlaps the cluster network's range, " +
+				"and no routing rule diverts that range",
+			asks:   "Can the board join [the cluster network](network.md)?",
+			remedy: "[network.md](reference/network.md#ports-and-firewalls)",
 		},
 		{
 			name:    "dependencies",
@@ -349,9 +355,10 @@ func table() []spec {
 			running: SeverityWarning,
 			timeout: slow,
 			run:     (*Checker).checkClock,
-			limits:  fmt.Sprintf("not more than %d min before the build or %d years after it; not more than %[1]d min off the master's", clockSkew/time.Minute, clockHorizon/year),
-			asks:    "Is the clock plausible?",
-			remedy:  "`date -s`, then a time service",
+			limits: fmt.Sprintf("not more than %d min before the build or %d years after it; "+
+				"not more than %[1]d min off the master's", clockSkew/time.Minute, clockHorizon/year),
+			asks:   "Is the clock plausible?",
+			remedy: "`date -s`, then a time service",
 		},
 		{
 			name:    "time_service",
@@ -379,9 +386,10 @@ func table() []spec {
 			start:   SeverityWarning,
 			timeout: slow,
 			run:     (*Checker).checkHostname,
-			limits:  fmt.Sprintf("RFC 1123, at most %d characters, not localhost, not another node's", topology.MaxNameLength),
-			asks:    "Is the name valid and unique?",
-			remedy:  "`hostnamectl set-hostname NAME`, or `--name`",
+			limits: fmt.Sprintf("RFC 1123, at most %d characters, not localhost, not another node's",
+				topology.MaxNameLength),
+			asks:   "Is the name valid and unique?",
+			remedy: "`hostnamectl set-hostname NAME`, or `--name`",
 		},
 		{
 			name:    "ports",

@@ -9,7 +9,8 @@ import (
 
 // checkVoltage remembers past alarms, because the driver clears the firmware's sticky flag every 2s.
 func (c *Checker) checkVoltage(context.Context, Gate) finding {
-	const remedy = "use the board's official power supply (5.1 V) and a short, thick cable; low voltage corrupts SD cards"
+	const remedy = "use the board's official power supply (5.1 V) and a short, thick cable; " +
+		"low voltage corrupts SD cards"
 	file := c.voltageAlarmFile()
 	switch {
 	case file != "" && raised(c.read(file)):
