@@ -16,7 +16,8 @@ const (
 	DNSRFC2136    = "rfc2136"
 )
 
-// ACMEDNS selects the DNS-01 challenge for the hostnames in some zones, which then need not be reachable from the internet.
+// ACMEDNS selects the DNS-01 challenge for the hostnames in some zones, which then need not be reachable
+// from the internet.
 type ACMEDNS struct {
 	// Provider is cloudflare or rfc2136.
 	Provider string `json:"provider"`
@@ -73,7 +74,8 @@ func (d ACMEDNS) validate() error {
 	case d.Secret == "":
 		return errors.New("secret is missing: name the secret with the API token or TSIG key")
 	case len(d.ZoneNames()) == 0 || len(d.Zones) > maxURL:
-		return fmt.Errorf("zones must be a comma-separated list of zones such as example.org, of at most %d bytes", maxURL)
+		return fmt.Errorf("zones must be a comma-separated list of zones such as example.org, of at most %d bytes",
+			maxURL)
 	}
 	for _, zone := range d.ZoneNames() {
 		if !domain.MatchString(zone) {

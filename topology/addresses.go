@@ -67,9 +67,11 @@ func ParseNetworkRange(s string) (NetworkRange, error) {
 	case err != nil:
 		return NetworkRange{}, fmt.Errorf("invalid network %q: must be a range such as 10.210.0.0/16", Shorten(s))
 	case !p.Addr().Is4() || p.Bits() != rangeBits || p != p.Masked():
-		return NetworkRange{}, fmt.Errorf("invalid network %s: must be an IPv4 /%d with no host bits set, such as 10.210.0.0/16", p, rangeBits)
+		return NetworkRange{}, fmt.Errorf("invalid network %s: must be an IPv4 /%d with no host bits set, "+
+			"such as 10.210.0.0/16", p, rangeBits)
 	case !p.Addr().IsPrivate():
-		return NetworkRange{}, fmt.Errorf("network %s is not private: use a range within 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16", p)
+		return NetworkRange{}, fmt.Errorf("network %s is not private: "+
+			"use a range within 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16", p)
 	}
 	return NetworkRange{p}, nil
 }

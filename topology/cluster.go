@@ -48,7 +48,8 @@ type ClusterTopology struct {
 
 // WithNodes returns t with MasterNodes and SubNodes filled in from nodes.
 func (t ClusterTopology) WithNodes(nodes []Node) ClusterTopology {
-	t.MasterNodes, t.SubNodes = []string{}, []string{}
+	t.MasterNodes = []string{}
+	t.SubNodes = []string{}
 	for _, n := range nodes {
 		switch {
 		case n.Status == StatusPending:
@@ -109,8 +110,8 @@ type Config struct {
 	ACMEDNS ACMEDNS `json:"acme_dns,omitzero"`
 	// Logs is the log target for services that do not set their own.
 	Logs LogTarget `json:"logs,omitzero"`
-	// LogStorage is where new containers keep their logs: journal (if empty), memory, or auto, which is memory on boards
-	// that run from an SD card or eMMC. New clusters have auto.
+	// LogStorage is where new containers keep their logs: journal (if empty), memory, or auto, which is memory on
+	// boards that run from an SD card or eMMC. New clusters have auto.
 	LogStorage string `json:"log_storage,omitempty"`
 	// TrustedOrigins is a comma-separated list of the origins of reverse proxies in front of the console, such as
 	// https://piccolo.example.org.
@@ -136,7 +137,9 @@ func (c Config) trustedOrigins() []string {
 
 // Trusts reports whether pages from origin, as sent by a browser, may call the API.
 func (c Config) Trusts(origin string) bool {
-	return slices.ContainsFunc(c.trustedOrigins(), func(o string) bool { return strings.TrimSuffix(strings.TrimSuffix(o, "/"), ":443") == origin })
+	return slices.ContainsFunc(c.trustedOrigins(), func(o string) bool {
+		return strings.TrimSuffix(strings.TrimSuffix(o, "/"), ":443") == origin
+	})
 }
 
 // ReplacesAfter returns ReplaceAfter, or its default if unset.
@@ -175,14 +178,20 @@ func (c Config) Validate() error {
 	u, err := url.Parse(c.ACMEDirectory)
 	validDirectory := err == nil && u.Scheme == "https" && u.Host != "" && len(c.ACMEDirectory) <= maxURL
 	if c.ACMEDirectory != "" && !validDirectory {
-		return fmt.Errorf("invalid acme_directory %q: must be a URL such as https://acme-v02.api.letsencrypt.org/directory", Shorten(c.ACMEDirectory))
+		return fmt.Errorf("invalid acme_directory %q: "+
+			"must be a URL such as https://acme-v02.api.letsencrypt.org/directory", Shorten(c.ACMEDirectory))
 	}
 	if err := c.ACMEDNS.validate(); err != nil {
 		return fmt.Errorf("acme_dns: %w", err)
 	}
 	for _, origin := range c.trustedOrigins() {
-		if u, err := url.Parse(origin); err != nil || u.Host == "" || strings.Contains(origin, "*") || strings.TrimSuffix(origin, "/") != "https://"+u.Host {
-			return fmt.Errorf("trusted_origins: invalid origin %q: use a comma-separated list of origins such as https://piccolo.example.org", Shorten(origin))
+		u, err := url.Parse(origin)
+		if err != nil ||
+			u.Host == "" ||
+			strings.Contains(origin, "*") ||
+			strings.TrimSuffix(origin, "/") != "https://"+u.Host {
+			return fmt.Errorf("trusted_origins: invalid origin %q: "+
+				"use a comma-separated list of origins such as https://piccolo.example.org", Shorten(origin))
 		}
 	}
 	if len(c.TrustedOrigins) > maxURL {
@@ -214,7 +223,8 @@ func (t ClusterTopology) Validate() error {
 		return fmt.Errorf("cluster: %w", err)
 	}
 	if !slices.Contains(ClusterTypes(), t.Type) {
-		return fmt.Errorf("invalid type %q: must be %q, %q, %q or %q", Shorten(string(t.Type)), TypeBasic, TypeEdgeCloud, TypeMultiCluster, TypeGeoDistributed)
+		return fmt.Errorf("invalid type %q: must be %q, %q, %q or %q",
+			Shorten(string(t.Type)), TypeBasic, TypeEdgeCloud, TypeMultiCluster, TypeGeoDistributed)
 	}
 	return t.Config.Validate()
 }

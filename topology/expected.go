@@ -45,12 +45,15 @@ func (e ExpectedNode) Normalize() (ExpectedNode, error) {
 		return e, Invalidf("specify either the board's serial number or its MAC address")
 	case mac != "":
 		if mac = canonicalMAC(mac); mac == "" {
-			return e, Invalidf("invalid MAC address %q: must be a unicast address such as dc:a6:32:01:02:03", Shorten(e.MAC))
+			return e, Invalidf("invalid MAC address %q: must be a unicast address such as dc:a6:32:01:02:03",
+				Shorten(e.MAC))
 		}
-	case len(serial) > maxSerial, len(serial) < minSerial, strings.Trim(serial, "0-") == "", strings.ContainsFunc(serial, func(r rune) bool { return r <= ' ' || r > '~' }):
+	case len(serial) > maxSerial, len(serial) < minSerial, strings.Trim(serial, "0-") == "",
+		strings.ContainsFunc(serial, func(r rune) bool { return r <= ' ' || r > '~' }):
 		return e, Invalidf("invalid serial number %q: use a value such as 100000003d1d1c2a", Shorten(e.Serial))
 	}
-	e.Serial, e.MAC = serial, mac
+	e.Serial = serial
+	e.MAC = mac
 	return e, nil
 }
 

@@ -29,7 +29,8 @@ func ValidateName(name string) error {
 	case len(name) > MaxNameLength:
 		return fmt.Errorf("name %q… is %d bytes long: at most %d are allowed", name[:16], len(name), MaxNameLength)
 	case !namePattern.MatchString(name):
-		return fmt.Errorf("invalid name %q: must contain only a-z, 0-9 and '-', and start and end with a letter or digit", name)
+		return fmt.Errorf("invalid name %q: must contain only a-z, 0-9 and '-', "+
+			"and start and end with a letter or digit", name)
 	}
 	return nil
 }
@@ -53,10 +54,12 @@ func ValidateLabel(key, value string) error {
 		}
 	}
 	if len(name) > MaxLabelLength || !labelPattern.MatchString(name) {
-		return fmt.Errorf("label %q: key must be 1 to %d letters, digits, '.', '_' or '-', and start and end with a letter or digit", Shorten(key), MaxLabelLength)
+		return fmt.Errorf("label %q: key must be 1 to %d letters, digits, '.', '_' or '-', "+
+			"and start and end with a letter or digit", Shorten(key), MaxLabelLength)
 	}
 	if value != "" && (len(value) > MaxLabelLength || !labelPattern.MatchString(value)) {
-		return fmt.Errorf("label %s: invalid value %q: must be at most %d letters, digits, '.', '_' or '-', and start and end with a letter or digit", key, Shorten(value), MaxLabelLength)
+		return fmt.Errorf("label %s: invalid value %q: must be at most %d letters, digits, '.', '_' or '-', "+
+			"and start and end with a letter or digit", key, Shorten(value), MaxLabelLength)
 	}
 	return nil
 }

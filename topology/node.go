@@ -132,7 +132,8 @@ func (n *Node) Rename(name string) error {
 	if err := ValidateName(name); err != nil || name == n.Name {
 		return err
 	}
-	n.FormerNames = append(slices.DeleteFunc(slices.Clone(n.FormerNames), func(old string) bool { return old == name }), n.Name)
+	isNewName := func(old string) bool { return old == name }
+	n.FormerNames = append(slices.DeleteFunc(slices.Clone(n.FormerNames), isNewName), n.Name)
 	n.Name = name
 	return nil
 }

@@ -21,11 +21,13 @@ func (l PortList) Validate() error {
 		return nil
 	}
 	if len(l) > maxPortList {
-		return Invalidf("port list is too long (%d characters): the limit is %d; use ranges such as 8000-8010", len(l), maxPortList)
+		return Invalidf("port list is too long (%d characters): the limit is %d; use ranges such as 8000-8010",
+			len(l), maxPortList)
 	}
 	for item := range strings.SplitSeq(string(l), ",") {
 		if _, _, ok := portRange(item); !ok {
-			return Invalidf("invalid port or range %q: ports must be between 1 and 65535; use a list such as 80,443,8000-8010, or none", Shorten(item))
+			return Invalidf("invalid port or range %q: ports must be between 1 and 65535; "+
+				"use a list such as 80,443,8000-8010, or none", Shorten(item))
 		}
 	}
 	return nil

@@ -207,11 +207,19 @@ func (c census) replace() (RepairStep, bool) {
 	lost := c.overdue[0]
 	since := fmt.Sprintf("Master %s has been lost for %s", lost.Name, Roughly(lost.LostFor))
 	if n, ok := c.departing(); ok {
-		return RepairStep{Kind: RepairWait, Words: since + ": it will be replaced after " + n.Name + " has left the store."}, true
+		return RepairStep{
+			Kind:  RepairWait,
+			Words: since + ": it will be replaced after " + n.Name + " has left the store.",
+		}, true
 	}
 	if n, ok := c.last(); ok {
-		few := "no remaining master is a voter: run `piccolo node promote " + n.Name + "` to restore a master that still has the data"
-		return RepairStep{Kind: RepairStuck, Words: since + ", and " + few, Reason: "master " + lost.Name + " is lost, and " + few}, true
+		few := "no remaining master is a voter: " +
+			"run `piccolo node promote " + n.Name + "` to restore a master that still has the data"
+		return RepairStep{
+			Kind:   RepairStuck,
+			Words:  since + ", and " + few,
+			Reason: "master " + lost.Name + " is lost, and " + few,
+		}, true
 	}
 	if step, refused := c.endangered(lost, since); refused {
 		return step, true
@@ -222,7 +230,11 @@ func (c census) replace() (RepairStep, bool) {
 			return RepairStep{}, false // adding a master takes priority over replacing a standby
 		}
 		why := c.tooFewEligible("replace it")
-		return RepairStep{Kind: RepairStuck, Words: since + ", and " + why, Reason: "master " + lost.Name + " is lost, and " + why}, true
+		return RepairStep{
+			Kind:   RepairStuck,
+			Words:  since + ", and " + why,
+			Reason: "master " + lost.Name + " is lost, and " + why,
+		}, true
 	}
 	step := RepairStep{
 		Kind:   RepairReplace,
@@ -241,7 +253,9 @@ func (c census) replace() (RepairStep, bool) {
 // another voter is missing. In that case the missing voter must be removed first.
 func (c census) departing() (Standing, bool) {
 	held := len(c.missing) > 0 && c.voters%2 == 1
-	i := slices.IndexFunc(c.leaving, func(n Standing) bool { return !held || n.Seat != SeatVoter || n.Lost() || n.Silent })
+	i := slices.IndexFunc(c.leaving, func(n Standing) bool {
+		return !held || n.Seat != SeatVoter || n.Lost() || n.Silent
+	})
 	if i < 0 {
 		return Standing{}, false
 	}
@@ -267,11 +281,19 @@ func (c census) endangered(lost Standing, since string) (RepairStep, bool) {
 	reachable := c.voters - len(c.missing)
 	if 2*reachable <= c.voters {
 		few := fmt.Sprintf("it cannot be replaced because only %d of %d voters can be reached.", reachable, c.voters)
-		return RepairStep{Kind: RepairStuck, Words: since + ": " + few, Reason: "master " + lost.Name + " is lost: " + few}, true
+		return RepairStep{
+			Kind:   RepairStuck,
+			Words:  since + ": " + few,
+			Reason: "master " + lost.Name + " is lost: " + few,
+		}, true
 	}
 	for _, n := range c.missing {
 		if lost.Seat != SeatJoining && !slices.ContainsFunc(c.overdue, func(o Standing) bool { return o.ID == n.ID }) {
-			return RepairStep{Kind: RepairWait, Words: since + ": it cannot be replaced while " + n.Name + " is also unreachable. Bring one of them back, or remove it with `piccolo node rm`."}, true
+			return RepairStep{
+				Kind: RepairWait,
+				Words: since + ": it cannot be replaced while " + n.Name + " is also unreachable. " +
+					"Bring one of them back, or remove it with `piccolo node rm`.",
+			}, true
 		}
 	}
 	return RepairStep{}, false
@@ -313,7 +335,10 @@ func (c census) grow() (RepairStep, bool) {
 	}
 	if len(c.missing) > 0 {
 		n := c.missing[0]
-		return RepairStep{Kind: RepairWait, Words: fmt.Sprintf("%s: %s will be promoted when %s is back or replaced.", wanted, c.candidates[0].Name, n.Name)}, true
+		return RepairStep{
+			Kind:  RepairWait,
+			Words: fmt.Sprintf("%s: %s will be promoted when %s is back or replaced.", wanted, c.candidates[0].Name, n.Name),
+		}, true
 	}
 	candidate := c.candidates[0]
 	why := fmt.Sprintf("the eligible node with the most memory, %d MiB", candidate.Resources.Memory)
@@ -371,7 +396,8 @@ func (c census) waitStep() RepairStep {
 	return RepairStep{Kind: RepairWait, Node: n.Node, Words: words}
 }
 
-// tooFewEligible returns a message that explains why too few subs are eligible for the action what, and how to fix that.
+// tooFewEligible returns a message that explains why too few subs are eligible for the action what, and how
+// to fix that.
 func (c census) tooFewEligible(what string) string {
 	var not []string
 	for _, n := range c.f.Nodes {

@@ -32,5 +32,7 @@ func MastersApart(nodes []Node) string {
 	if len(sites) < 2 {
 		return ""
 	}
-	return "the masters are at different sites (" + strings.Join(sites, ", ") + "): every change must cross the link between them, and if that link fails, a site without a majority of the masters cannot make changes"
+	return "the masters are at different sites (" + strings.Join(sites, ", ") + "): " +
+		"every change must cross the link between them, " +
+		"and if that link fails, a site without a majority of the masters cannot make changes"
 }

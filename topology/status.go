@@ -29,7 +29,14 @@ const (
 
 // Statuses returns all states in lifecycle order.
 func Statuses() []NodeStatus {
-	return []NodeStatus{StatusPending, StatusInitializing, StatusReady, StatusNotReady, StatusMaintenance, StatusTerminating}
+	return []NodeStatus{
+		StatusPending,
+		StatusInitializing,
+		StatusReady,
+		StatusNotReady,
+		StatusMaintenance,
+		StatusTerminating,
+	}
 }
 
 // Signal is an event that changes a node's state.
@@ -112,7 +119,8 @@ func Apply(n Node, signal Signal, reasons Reasons, at time.Time) (Node, error) {
 		return n, fmt.Errorf("%s node %s: %w: %s is still active", signal, n.Name, ErrTransition, reasons)
 	}
 	out := n.withReasons(reasons, at)
-	out.Status, out.StatusSince = to, at
+	out.Status = to
+	out.StatusSince = at
 	return out, nil
 }
 

@@ -102,16 +102,19 @@ func (e electorate) describe() (state, advice string) {
 	case spare < 0:
 		return "The masters have no quorum: no changes can be made until " + e.lost + " is back.", ""
 	case e.voters == 1 && e.standbys > 0:
-		return "The cluster can tolerate the loss of its standby, but not of its active master.", "To tolerate the loss of any one master, add a third with " + promote + "."
+		return "The cluster can tolerate the loss of its standby, but not of its active master.",
+			"To tolerate the loss of any one master, add a third with " + promote + "."
 	case e.voters == 1 && e.lostStandby != "":
 		return "The standby is lost. If the remaining master fails," + alone, instead(e.lostStandby)
 	case e.voters == 1 && e.lostJoining != "":
 		return "This cluster has one active master and no failover. If it fails," + alone,
-			e.lostJoining + " is listed as a master but is lost: bring it back, or run `piccolo node rm " + e.lostJoining + "`."
+			e.lostJoining + " is listed as a master but is lost: bring it back, " +
+				"or run `piccolo node rm " + e.lostJoining + "`."
 	case e.voters == 1 && e.masters > 1:
 		return "The cluster cannot tolerate the loss of a master until the new master has replicated all data.", ""
 	case e.voters == 1:
-		return "This cluster has one master and no failover. If the master fails," + alone, "To tolerate the loss of any one master, add two more with " + promote + "."
+		return "This cluster has one master and no failover. If the master fails," + alone,
+			"To tolerate the loss of any one master, add two more with " + promote + "."
 	case spare > 1:
 		return fmt.Sprintf("The cluster can tolerate the loss of %d more masters.", spare), ""
 	case spare == 1:
@@ -120,9 +123,12 @@ func (e electorate) describe() (state, advice string) {
 		return "The cluster cannot tolerate the loss of another master.", instead(e.lost)
 	}
 	if e.voters == 2 && e.masters == 2 {
-		return "The cluster cannot tolerate the loss of a master: quorum requires both voters.", "One of them will become a standby in a few seconds. To tolerate the loss of any one master, add a third with " + promote + "."
+		return "The cluster cannot tolerate the loss of a master: quorum requires both voters.",
+			"One of them will become a standby in a few seconds. " +
+				"To tolerate the loss of any one master, add a third with " + promote + "."
 	}
-	return fmt.Sprintf("The cluster cannot tolerate the loss of a master: quorum requires all %d voters.", e.voters), "To tolerate the loss of any one master, add another with " + promote + "."
+	return fmt.Sprintf("The cluster cannot tolerate the loss of a master: quorum requires all %d voters.", e.voters),
+		"To tolerate the loss of any one master, add another with " + promote + "."
 }
 
 // maxInherited caps the lost time that a leader accepts from a stored record, in tenths of replace_after. Its own
