@@ -43,7 +43,7 @@ func TestLibraryLogLinesAreParsed(t *testing.T) {
 	}
 }
 
-func TestLossThatWasAGoodbye(t *testing.T) {
+func TestGracefulLeaveIsNotReportedAsLoss(t *testing.T) {
 	v := newView("me")
 	f := &follower{ready: make(chan struct{}, 1), held: map[slot]Event{}}
 	v.follow(f)

@@ -84,7 +84,7 @@ func (j *judge) lost(id string) time.Time {
 	return time.Time{}
 }
 
-// declaredLost gives whoever was found lost but the given.
+// declaredLost returns the nodes that were declared lost, except the given ones.
 func (j *judge) declaredLost(but ...string) []verdict {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -87,8 +87,8 @@ func TestWrongKeyIsRefused(t *testing.T) {
 	})
 }
 
-// TestStrangerFillsNoMemory: whoever has no key can't make a node buffer more than a member would send.
-func TestStrangerFillsNoMemory(t *testing.T) {
+// TestSenderWithoutKeyCannotFillMemory: a sender without a key cannot make a node buffer more than a member would send.
+func TestSenderWithoutKeyCannotFillMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		conn, err := c.net.Host("10.0.0.50").Dial(t.Context(), c.nodes[0].addr)

@@ -68,7 +68,7 @@ func TestGracefulLeaveIsDepartedAndNotDied(t *testing.T) {
 	})
 }
 
-func TestGoodbyeReachesWhoWasCutOff(t *testing.T) {
+func TestLeaveReachesADisconnectedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		cut, gone := c.nodes[0], c.nodes[3]

@@ -17,7 +17,7 @@ import (
 	"piccolo.io/piccolo/gossip/gossiptest"
 )
 
-func TestReach(t *testing.T) {
+func TestReachReportsWhyANodeIsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 6)
 		me, alive, killed, frozen, cut := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3], c.nodes[4]

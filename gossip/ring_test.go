@@ -49,7 +49,7 @@ func TestRingProperties(t *testing.T) {
 	})
 }
 
-// Whoever is silent or unwatched is known; who has a watcher left that isn't, isn't suspected.
+// Silent and unwatched nodes are known. A node is not suspected while it has a watcher that is neither.
 func TestUnwatchedProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		g := drawRing(t)

@@ -26,9 +26,9 @@ func create(t *testing.T, e *podman.Engine, s podman.Spec) string {
 	return id
 }
 
-// TestCreateOverRemains: a power cut leaves the storage of a container that Podman knows no more, and with it
-// the name. What Podman does know keeps its name.
-func TestCreateOverRemains(t *testing.T) {
+// TestCreateReplacesLeftoverStorage: a power cut leaves the storage of a container that Podman knows no more, and with
+// it the name. What Podman does know keeps its name.
+func TestCreateReplacesLeftoverStorage(t *testing.T) {
 	for _, known := range []bool{false, true} {
 		taken := true
 		e := engine(t, serve(t, podmanHeader("4.3.1", func(w http.ResponseWriter, r *http.Request) {
@@ -58,8 +58,8 @@ func TestCreateOverRemains(t *testing.T) {
 	}
 }
 
-// What is done has its own bound, longer than that of a question, and a stop its grace beside it.
-func TestActsHaveDeadlines(t *testing.T) {
+// TestActionsHaveDeadlines: an action has a longer timeout than a query, and a stop also gets its grace period.
+func TestActionsHaveDeadlines(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	e := fakeEngine(t, f, podman.Timeouts{Call: 100 * time.Millisecond, Act: 100 * time.Millisecond, Transfer: 100 * time.Millisecond})
 	id := create(t, e, podman.Spec{Name: "web"})

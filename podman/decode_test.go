@@ -79,7 +79,7 @@ func TestRealAnswersOfBothVersions(t *testing.T) {
 	}
 }
 
-func TestWords(t *testing.T) {
+func TestPodmanStatesAreDecoded(t *testing.T) {
 	for word, want := range map[string]State{
 		"configured": StateCreated, "created": StateCreated, "initialized": StateCreated, "running": StateRunning,
 		"stopped": StateExited, "exited": StateExited, "paused": StatePaused, "stopping": StateStopping, "removing": StateRemoving,
@@ -155,8 +155,8 @@ func TestListening(t *testing.T) {
 	}
 }
 
-// TestLookIsAsNewAsItsEvent: Podman is asked only for what has happened since it was asked last.
-func TestLookIsAsNewAsItsEvent(t *testing.T) {
+// TestRefreshIsAsNewAsItsEvent: Podman is asked only for what has happened since it was asked last.
+func TestRefreshIsAsNewAsItsEvent(t *testing.T) {
 	e, err := New(Options{Socket: filepath.Join(t.TempDir(), "nobody")})
 	ok(t, err)
 	now := time.Now()

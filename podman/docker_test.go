@@ -60,7 +60,7 @@ func TestNameServerAnnotation(t *testing.T) {
 
 func TestPodmanVariables(t *testing.T) {
 	if got := (Spec{}).podmanVariables([]string{"PATH=/bin"}); !slices.Equal(got, []string{"container", "TERM"}) {
-		t.Errorf("got %q", got)
+		t.Errorf("variables = %q, want container and TERM", got)
 	}
 	if got := (Spec{TTY: true}).podmanVariables([]string{"container=docker"}); len(got) > 0 {
 		t.Errorf("the image's or the terminal's variable is removed: %q", got)

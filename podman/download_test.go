@@ -11,7 +11,7 @@ import (
 )
 
 // A growing layer is progress. A stalled one and the remains of an earlier pull are not.
-func TestWatchDownload(t *testing.T) {
+func TestOnlyAGrowingLayerIsProgress(t *testing.T) {
 	e := &Engine{root: t.TempDir()}
 	synctest.Test(t, func(t *testing.T) {
 		receive := func(dir string, n int) {

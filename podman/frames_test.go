@@ -87,9 +87,9 @@ func TestLinesOfPieces(t *testing.T) {
 	}
 }
 
-// TestManySmallRecords: a line that comes a byte at a time, as a program without buffers writes it, costs no more for each
-// byte the longer it is.
-func TestManySmallRecords(t *testing.T) {
+// TestSmallRecordsHaveLinearCost: a line that comes a byte at a time, as a program without buffers writes it, costs no
+// more for each byte the longer it is.
+func TestSmallRecordsHaveLinearCost(t *testing.T) {
 	short, long := costOfByte(t, MaxLogLine/16), costOfByte(t, MaxLogLine/2)
 	if long > 2*short {
 		t.Errorf("%d bytes of memory for each byte of a long line, %d for each of a short one", long, short)

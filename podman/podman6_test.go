@@ -69,6 +69,6 @@ func TestMissingBusIsNotMissingCommand(t *testing.T) {
 	}))
 	err := engine(t, socket, podman.Timeouts{}).Start(t.Context(), "c1")
 	if errors.Is(err, podman.ErrNoCommand) || !errors.Is(err, podman.ErrRejected) || !strings.Contains(err.Error(), "cannot reach D-Bus") {
-		t.Errorf("got %v", err)
+		t.Errorf("error = %v, want ErrRejected about D-Bus, and not ErrNoCommand", err)
 	}
 }

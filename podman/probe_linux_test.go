@@ -100,7 +100,7 @@ func TestPreferBridged(t *testing.T) {
 		"eth0\t0000000A\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0\npodman1\t0000590A\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0\n"
 	all := []netip.Addr{netip.MustParseAddr("10.0.0.9"), netip.MustParseAddr("10.89.0.2")}
 	if got := preferBridged(all, routes, func(link string) bool { return link == "podman1" }); got != all[1] {
-		t.Errorf("got %v", got)
+		t.Errorf("preferBridged = %v, want %v", got, all[1])
 	}
 }
 

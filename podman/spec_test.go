@@ -128,8 +128,8 @@ func TestNetRawIsGrantedByDefault(t *testing.T) {
 	}
 }
 
-// No limit of processes is one that Podman has to be asked for.
-func TestLimitOfProcesses(t *testing.T) {
+// TestUnlimitedPIDsAreExplicit: Podman limits the number of processes unless it is asked not to.
+func TestUnlimitedPIDsAreExplicit(t *testing.T) {
 	for n, want := range map[int64]int64{-1: 0, 50: 50} {
 		g, err := Spec{Name: "a", Image: "b", Limits: Limits{PIDs: n}}.generator()
 		if err != nil || g.ResourceLimits == nil || g.ResourceLimits.Pids == nil || g.ResourceLimits.Pids.Limit != want {
@@ -163,7 +163,7 @@ func TestHealthCheckOverTheImages(t *testing.T) {
 	}
 }
 
-func TestWhatPodmanSaysOfAPull(t *testing.T) {
+func TestPullErrorsAreClassified(t *testing.T) {
 	for text, want := range map[string]error{
 		`reading manifest 9 in docker.io/library/redis: manifest unknown`:                                                                   ErrImageNotFound,
 		`reading manifest latest in docker.io/nobody/x: errors: denied: requested access to the resource is denied`:                         ErrUnauthorized,
@@ -188,7 +188,7 @@ func TestWhatPodmanSaysOfAPull(t *testing.T) {
 	}
 }
 
-func TestRejectionsAreKnownByTheirWords(t *testing.T) {
+func TestRejectionsAreClassifiedByText(t *testing.T) {
 	for body, want := range map[string]error{
 		`{"message":"a","cause":"no such network: network not found"}`:                                                                        ErrNetworkNotFound,
 		`{"message":"write x: no space left on device"}`:                                                                                      ErrNoSpace,
@@ -247,8 +247,8 @@ func TestMissingTimeZoneFileIsSkipped(t *testing.T) {
 	}
 }
 
-// TestProvideDir: what is missing is made for any user to read, what is there stays.
-func TestProvideDir(t *testing.T) {
+// TestProvideDirCreatesOnlyMissing: new directories are readable by all users, and existing ones are unchanged.
+func TestProvideDirCreatesOnlyMissing(t *testing.T) {
 	defer syscall.Umask(syscall.Umask(0o077))
 	dir := filepath.Join(t.TempDir(), "a", "b")
 	file := filepath.Join(t.TempDir(), "file")

@@ -74,8 +74,8 @@ func TestWatchRetriesAFailedList(t *testing.T) {
 	}
 }
 
-// TestWatchHearsOfDoubts: whoever finds that Podman hangs has the watch look.
-func TestWatchHearsOfDoubts(t *testing.T) {
+// TestHungCallTriggersTheWatch: a call that finds Podman hung makes the watch check it.
+func TestHungCallTriggersTheWatch(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	e := fakeEngine(t, f, podman.Timeouts{Call: 100 * time.Millisecond, Ping: 100 * time.Millisecond})
 	w := podmantest.Watch(t, e)
@@ -161,8 +161,8 @@ func TestWatchSeesExits(t *testing.T) {
 	}
 }
 
-// TestWatchAsksAgain: an inspection that Podman holds is put again, also while it gives no list.
-func TestWatchAsksAgain(t *testing.T) {
+// TestWatchRepeatsAHungInspection: it does so even while Podman returns no list.
+func TestWatchRepeatsAHungInspection(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	id := f.Run(t, podmantest.Spec{Name: "web"})
 	e, exits := withExitFiles(t, f, podman.Timeouts{Call: 100 * time.Millisecond})
@@ -178,9 +178,9 @@ func TestWatchAsksAgain(t *testing.T) {
 	w.Until(t, "what was done meanwhile", podmantest.In(id, podman.StateExited))
 }
 
-// TestWatchFirstPicture: after a power cut, no container starts before the first snapshot. Containers are therefore
+// TestFirstSnapshotIsFast: after a power cut, no container starts before the first snapshot. Containers are therefore
 // inspected concurrently, and one list request shows which of the exited ones were interrupted.
-func TestWatchFirstPicture(t *testing.T) {
+func TestFirstSnapshotIsFast(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	f.Hang(podmantest.OpInspect)
 	began := time.Now().Add(-time.Hour)
@@ -198,8 +198,8 @@ func TestWatchFirstPicture(t *testing.T) {
 	}
 }
 
-// A slow consumer and thousands of events must cost one look, not thousands, and nothing may be lost.
-func TestWatchStorm(t *testing.T) {
+// TestWatchCoalescesEvents: a slow consumer and thousands of events must cost one refresh, and no change may be lost.
+func TestWatchCoalescesEvents(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	ids := make([]string, 40)
 	for i := range ids {
@@ -280,9 +280,9 @@ func TestWatchShowsABrokenContainer(t *testing.T) {
 	w.Until(t, "the whole container", podmantest.Sees(id, func(c podman.Container) bool { return !c.StartedAt.IsZero() }))
 }
 
-// TestWatchSeesAReturn: a container that is paused between the list and its inspection, and goes on before the next
-// list, does not stay paused in the picture.
-func TestWatchSeesAReturn(t *testing.T) {
+// TestWatchSeesAnUnpause: a container that is paused between the list and its inspection, and resumes before the next
+// list, does not stay paused in the snapshot.
+func TestWatchSeesAnUnpause(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	id := f.Run(t, podmantest.Spec{Name: "web"})
 	f.Hang(podmantest.OpInspect)

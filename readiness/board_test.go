@@ -100,7 +100,7 @@ func find(t *testing.T, r Report, check string) Result {
 	return Result{}
 }
 
-func TestBoards(t *testing.T) {
+func TestBoardsGetTheExpectedResults(t *testing.T) {
 	type expect struct {
 		severity      Severity
 		found, remedy string // parts of the texts

@@ -154,7 +154,7 @@ func TestPorts(t *testing.T) {
 	}
 }
 
-func TestMaster(t *testing.T) {
+func TestMasterMustBeReachable(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -166,9 +166,9 @@ func TestMaster(t *testing.T) {
 	one{"refused", "master", to(addr), SeverityError, "refused", "nothing is listening"}.run(t)
 }
 
-// TestHang: checks that never answer end as results in time, are not started
-// a second time meanwhile, and count again once they are free.
-func TestHang(t *testing.T) {
+// TestHungChecksTimeOut: checks that never answer end as results in time, are not started a second time meanwhile, and
+// count again once they are free.
+func TestHungChecksTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release, calls := make(chan struct{}), atomic.Int32{}
 		c := boardChecker(t, "pi-zero-2", func(o *Options, p *probe) {
@@ -267,8 +267,7 @@ func TestJoinWaitsForBusyPodman(t *testing.T) {
 	}
 }
 
-// TestCancelled: a context that has ended gives results at once, not a hang.
-func TestCancelled(t *testing.T) {
+func TestCanceledRunReturnsAtOnce(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if got := len(boardChecker(t, "pi-zero-2", nil).Run(ctx, GateJoin).Results); got != len(table()) {
@@ -394,6 +393,6 @@ func TestSlowSensorIsNoWarning(t *testing.T) {
 	i := slices.IndexFunc(table(), func(s spec) bool { return s.name == "under_voltage" })
 	s := table()[i]
 	if r := s.result(GateRunning, s.hung(time.Second, "the check timed out")); r.Severity != SeveritySkipped {
-		t.Errorf("got %+v", r)
+		t.Errorf("result of a hung check = %+v, want skipped", r)
 	}
 }

@@ -83,8 +83,7 @@ func TestConditions(t *testing.T) {
 	}
 }
 
-// TestTable holds what every row must have.
-func TestTable(t *testing.T) {
+func TestEveryTableRowIsComplete(t *testing.T) {
 	seen := map[string]bool{}
 	for _, s := range table() {
 		if seen[s.name] || s.asks == "" || s.remedy == "" || s.run == nil || s.timeout <= 0 || s.timeout >= maxTimeout {

@@ -24,7 +24,7 @@ func shows(files map[string]string) func(*Options, *probe) {
 	}
 }
 
-func TestFigures(t *testing.T) {
+func TestMetricsDecideTheSeverity(t *testing.T) {
 	const e, w, fine = SeverityError, SeverityWarning, SeverityOK
 	mem := func(total, available string) func(*Options, *probe) {
 		return shows(map[string]string{"proc/meminfo": "MemTotal: " + total + " kB\nMemAvailable: " + available + " kB\n"})
@@ -73,8 +73,8 @@ func TestFigures(t *testing.T) {
 	}
 }
 
-// TestRunningFigures: what raises and what holds a reason while the node runs.
-func TestRunningFigures(t *testing.T) {
+// TestMetricsRaiseAndHoldReasons: this applies while the node runs.
+func TestMetricsRaiseAndHoldReasons(t *testing.T) {
 	load := func(five string) func(*Options, *probe) {
 		return shows(map[string]string{"proc/loadavg": "0.1 " + five + " 1.0 1/1 1"})
 	}
@@ -129,8 +129,8 @@ func TestVoltageAlarmIsRemembered(t *testing.T) {
 	alarm("0", "too low since piccolo started")
 }
 
-// TestShortVoltageDip: an alarm between two checks is seen.
-func TestShortVoltageDip(t *testing.T) {
+// TestShortVoltageDipIsDetected: an alarm between two checks is seen.
+func TestShortVoltageDipIsDetected(t *testing.T) {
 	c := boardChecker(t, "pi-4", nil)
 	file := filepath.Join(c.opts.Root, "sys/class/hwmon/hwmon1/in0_lcrit_alarm")
 	if err := os.WriteFile(file, []byte("0\n"), 0o644); err != nil {

@@ -78,6 +78,6 @@ func TestBootFileFollowsPrefix(t *testing.T) {
 		t.Errorf("current/cmdline.txt is unchanged: %v", err)
 	}
 	if got := c.bootFile("config.txt"); got != "/boot/firmware/config.txt" {
-		t.Errorf("got %s", got)
+		t.Errorf("bootFile = %s, want /boot/firmware/config.txt", got)
 	}
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // Every member, including a learner, reads an acknowledged write immediately. Without a quorum, reads time out.
-func TestReadsEverywhere(t *testing.T) {
+func TestEveryMemberReadsAcknowledgedWrites(t *testing.T) {
 	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	learner := add4th(t, g)

@@ -304,7 +304,7 @@ func TestHistoryIsCompacted(t *testing.T) {
 	})
 }
 
-func TestClosed(t *testing.T) {
+func TestStoppedMemberReturnsErrClosed(t *testing.T) {
 	t.Parallel()
 	opts := storetest.Options(t)
 	m, stop := storetest.Start(t, opts)

@@ -312,7 +312,7 @@ func runStarve(dir string) int {
 	return 0
 }
 
-func TestInUse(t *testing.T) {
+func TestDirectoryInUseIsRefused(t *testing.T) {
 	runtest.Slow(t)
 	opts := storetest.Options(t)
 	_, _ = storetest.Start(t, opts)

@@ -184,8 +184,8 @@ func TestFlippedBitsNeverLoseEntriesSilently(t *testing.T) {
 	})
 }
 
-func TestNoSegments(t *testing.T) {
+func TestMissingLogFilesAreAnError(t *testing.T) {
 	if _, err := segments(t.TempDir()); err == nil || err.Error() != "no log files found" {
-		t.Errorf("got %v", err)
+		t.Errorf("error = %v, want %q", err, "no log files found")
 	}
 }

@@ -36,7 +36,7 @@ func lead(t testing.TB, m *store.Member) <-chan reign {
 	return reigns
 }
 
-func TestLeadAlone(t *testing.T) {
+func TestSingleMemberLeads(t *testing.T) {
 	t.Parallel()
 	opts := storetest.Options(t)
 	m, stop := storetest.Start(t, opts)
@@ -84,7 +84,7 @@ func TestLeadAlone(t *testing.T) {
 	}
 }
 
-func TestLeadEnds(t *testing.T) {
+func TestLeadReturnsOnErrorOrCancel(t *testing.T) {
 	t.Parallel()
 	m := storetest.New(t)
 	enough := errors.New("enough")

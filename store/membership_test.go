@@ -92,7 +92,7 @@ func TestClusterGrowsToThreeAndShrinksToOne(t *testing.T) {
 	if p := peer(t, g, 0, one); !p.Learner || !p.Started || p.Leader {
 		t.Errorf("the standby: %+v", p)
 	}
-	eventually(t, "the standby follows", func() bool { // not while a connection to it is made anew
+	eventually(t, "the standby follows", func() bool { // not while a connection to it is reestablished
 		h := peer(t, g, 0, one).Health
 		return h != nil && h.Reachable && h.CaughtUp
 	})
@@ -157,7 +157,7 @@ func removeOther(t *testing.T, g *storetest.Group) {
 	wantErr(t, "Run of a removed member", g.Ended(gone), store.ErrRemoved)
 }
 
-func TestChangesRepeated(t *testing.T) {
+func TestMembershipChangesAreIdempotent(t *testing.T) {
 	t.Parallel()
 	g := storetest.Cluster(t, 1)
 	leader := g.Member(0)

@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-func TestSetAside(t *testing.T) {
+func TestQuarantineMovesTheDirectoryAside(t *testing.T) {
 	t.Parallel()
 	parent := t.TempDir()
 	dir := filepath.Join(parent, "etcd")

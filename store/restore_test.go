@@ -118,8 +118,7 @@ func TestRestore(t *testing.T) {
 	}
 }
 
-// TestRestoreDirectory: the database of a stopped member is as good as a snapshot.
-func TestRestoreDirectory(t *testing.T) {
+func TestStoppedMembersDatabaseIsRestorable(t *testing.T) {
 	t.Parallel()
 	l := loseCluster(t)
 	opts := l.opts
@@ -233,9 +232,9 @@ func TestReplace(t *testing.T) {
 	wantRestored(t, l, l.opts, done, 20)
 }
 
-// TestReplaceFails: where the old store cannot be set aside, because its path would be
-// too long with that name, it stays as it was, and nothing is left beside it.
-func TestReplaceFails(t *testing.T) {
+// TestFailedReplaceKeepsTheOldStore: where the old store cannot be set aside, because its path would be too long with
+// that name, it stays as it was, and nothing is left beside it.
+func TestFailedReplaceKeepsTheOldStore(t *testing.T) {
 	t.Parallel()
 	l := loseCluster(t)
 	opts := l.opts

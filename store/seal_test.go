@@ -85,7 +85,7 @@ func TestRotation(t *testing.T) {
 	}
 }
 
-func TestSealBreaks(t *testing.T) {
+func TestAlteredSealedValueIsUnreadable(t *testing.T) {
 	s, path := testSealer(t)
 	place := []byte("/piccolo/nodes/a")
 	sealed := s.Seal(place, []byte("text"))

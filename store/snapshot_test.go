@@ -70,8 +70,8 @@ func TestSnapshot(t *testing.T) {
 	}
 }
 
-// TestSnapshotDuringWrites: what was acknowledged before it is inside.
-func TestSnapshotDuringWrites(t *testing.T) {
+// TestSnapshotIncludesAcknowledgedWrites: other writes continue while it is taken.
+func TestSnapshotIncludesAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
 	opts := storetest.Options(t)
 	m, _ := storetest.Start(t, opts)
@@ -123,7 +123,7 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
-func TestSnapshotEnds(t *testing.T) {
+func TestSnapshotReturnsOnCancelErrorOrStop(t *testing.T) {
 	t.Parallel()
 	m, stop := storetest.Start(t, storetest.Options(t))
 	ctx, cancel := context.WithCancel(bg())

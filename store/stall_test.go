@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-func TestStalledDisk(t *testing.T) {
+func TestStalledDiskCausesNoElection(t *testing.T) {
 	t.Parallel()
 	for name, offsets := range map[string][]int{"leader": {0}, "both followers": {1, 2}} {
 		t.Run(name, func(t *testing.T) {

@@ -100,8 +100,8 @@ func (ca *testCA) dial(t testing.TB, addr, name string) (serial int64, err error
 	return serial, err
 }
 
-// TestPeerTLS: only masters get in, and a renewed certificate is used at once.
-func TestPeerTLS(t *testing.T) {
+// TestPeerTLSAdmitsOnlyMasters: only masters get in, and a renewed certificate is used at once.
+func TestPeerTLSAdmitsOnlyMasters(t *testing.T) {
 	t.Parallel()
 	ca, foreign := newCA(t), newCA(t)
 	opts := storetest.Options(t)
@@ -206,7 +206,7 @@ func TestPeerTLSDialling(t *testing.T) {
 	}
 }
 
-// TestTwoMembersOverTLS: what TestPeerTLS refuses to others, members may do.
+// TestTwoMembersOverTLS: what TestPeerTLSAdmitsOnlyMasters refuses to others, members may do.
 func TestTwoMembersOverTLS(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t)

@@ -71,8 +71,8 @@ func TestEveryTransition(t *testing.T) {
 	}
 }
 
-// TestTransitionsAreOfKnownWords keeps a row from being misspelt.
-func TestTransitionsAreOfKnownWords(t *testing.T) {
+// TestTransitionsUseKnownNames keeps a row from being misspelt.
+func TestTransitionsUseKnownNames(t *testing.T) {
 	seen := map[[2]string]bool{}
 	for _, row := range Transitions() {
 		for _, s := range []NodeStatus{row.From, row.To, row.Impaired} {
@@ -91,9 +91,9 @@ func TestTransitionsAreOfKnownWords(t *testing.T) {
 	}
 }
 
-// TestLifeOfANode drives a node with random signals and reasons: NotReady has
-// a reason, Ready has none, and what is refused changes nothing.
-func TestLifeOfANode(t *testing.T) {
+// TestStatusAlwaysMatchesReasons drives a node with random signals and reasons: NotReady has a reason, Ready has none,
+// and what is refused changes nothing.
+func TestStatusAlwaysMatchesReasons(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := Node{ID: "n-1", Name: "board", Labels: map[string]string{"a": "b"}}
 		now := time.Date(2026, 5, 1, 0, 0, 0, 0, time.UTC)
@@ -137,7 +137,7 @@ func TestLifeOfANode(t *testing.T) {
 	})
 }
 
-func TestSettle(t *testing.T) {
+func TestSettleFollowsTheReasons(t *testing.T) {
 	for _, s := range append(Statuses(), StatusNone) {
 		for _, reasons := range []Reasons{nil, {ReasonUnreachable}} {
 			want := Signal("")

@@ -39,7 +39,7 @@ func open(t *testing.T, h *gossiptest.Host) (net.PacketConn, <-chan string) {
 	return c, got
 }
 
-func TestPacketsMeetTheirFaults(t *testing.T) {
+func TestFaultsApplyToPackets(t *testing.T) {
 	n := gossiptest.New(1)
 	a, b := n.Host("10.0.0.1"), n.Host("10.0.0.2")
 	ca, atA := open(t, a)
@@ -88,7 +88,7 @@ func TestPacketsMeetTheirFaults(t *testing.T) {
 	}
 }
 
-func TestStreamsMeetTheirFaults(t *testing.T) {
+func TestFaultsApplyToStreams(t *testing.T) {
 	n := gossiptest.New(1)
 	a, b := n.Host("10.0.0.1"), n.Host("10.0.0.2")
 	ln, err := b.Listen(b.Addr(0))

@@ -11,8 +11,8 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 )
 
-// TestCDI reports the names in JSON and YAML files, and skips files and names that are invalid.
-func TestCDI(t *testing.T) {
+// TestValidCDINamesAreReported reports the names in JSON and YAML files, and skips files and names that are invalid.
+func TestValidCDINamesAreReported(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"a.json":      "{\n\t\"kind\": \"example.org/tpu\",\n\t\"devices\": [\n\t\t{\"name\": \"0\"}\n\t]\n}",
@@ -26,6 +26,6 @@ func TestCDI(t *testing.T) {
 	d := &devices{dir: t.TempDir(), cdiDirs: []string{dir, filepath.Join(dir, "missing")}, logger: slog.New(slog.DiscardHandler)}
 	d.rescan()
 	if got := d.known(); !slices.Equal(got, []string{"example.org/gpu=0", "example.org/gpu=all", "example.org/tpu=0"}) {
-		t.Errorf("got %q", got)
+		t.Errorf("devices = %q, want gpu=0, gpu=all and tpu=0 of example.org", got)
 	}
 }

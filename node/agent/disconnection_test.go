@@ -167,9 +167,9 @@ func TestSilenceCountsRebootsAgainAndAgain(t *testing.T) {
 	}
 }
 
-// TestSilenceKeepsTheLastWord: a board that loses its power while it is offline still
-// knows when a master said something last.
-func TestSilenceKeepsTheLastWord(t *testing.T) {
+// TestDisconnectionKeepsTheLastContact: a board that loses its power while it is offline still knows when a master said
+// something last.
+func TestDisconnectionKeepsTheLastContact(t *testing.T) {
 	t.Parallel()
 	clock := &handClock{now: time.Hour}
 	b := newBoard(t, func(o *Options) {
@@ -184,7 +184,7 @@ func TestSilenceKeepsTheLastWord(t *testing.T) {
 	a.recordDisconnection()
 	again := b.newAgent()
 	if got := again.View().AsOf; !got.Equal(word) {
-		t.Errorf("as of %s, and the last word was at %s", got, word)
+		t.Errorf("AsOf = %s, want the last contact at %s", got, word)
 	}
 }
 

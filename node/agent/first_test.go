@@ -49,9 +49,8 @@ func TestFirstReportWaitsForChecks(t *testing.T) {
 	})
 }
 
-// TestPressureEndsSoon: a condition that stands is looked at again soon, what is
-// well rarely.
-func TestPressureEndsSoon(t *testing.T) {
+// TestActiveConditionIsRecheckedSoon: an active condition is checked again soon, and a healthy node rarely.
+func TestActiveConditionIsRecheckedSoon(t *testing.T) {
 	t.Parallel()
 	empty := readiness.Result{Check: "data_disk"}
 	full := readiness.Result{Check: "data_disk", Severity: readiness.SeverityError, Condition: topology.ReasonDiskPressure}

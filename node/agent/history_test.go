@@ -58,10 +58,9 @@ func (b *board) waitEvent(topic string) (found workload.Past) {
 	return found
 }
 
-// TestHistoryReplayed: what happened while no master was there comes after the
-// newest report, in order, each entry once although answers are lost, and the node
-// is CatchingUp meanwhile.
-func TestHistoryReplayed(t *testing.T) {
+// TestHistoryIsReplayedOnceInOrder: what happened while no master was there comes after the newest report, in order,
+// each entry once although answers are lost, and the node is CatchingUp meanwhile.
+func TestHistoryIsReplayedOnceInOrder(t *testing.T) {
 	clock := outbox.Moment{Trusted: true}
 	b := newBoard(t, remembering(t, &clock))
 	lost := errors.New("the answer is lost")
@@ -129,8 +128,8 @@ func TestHistoryLostByMasters(t *testing.T) {
 	}
 }
 
-// TestHistoryTakenPartly: what a master has no room for is sent again.
-func TestHistoryTakenPartly(t *testing.T) {
+// TestUnacceptedHistoryIsResent: entries for which a master has no capacity are sent again.
+func TestUnacceptedHistoryIsResent(t *testing.T) {
 	clock := outbox.Moment{Trusted: true}
 	b := newBoard(t, remembering(t, &clock))
 	b.master.historyRoom = 7

@@ -165,8 +165,7 @@ func TestOnlineStopPersists(t *testing.T) {
 	}
 }
 
-// TestDamagedLocalStops: the plan counts.
-func TestDamagedLocalStops(t *testing.T) {
+func TestDamagedLocalStopsYieldToThePlan(t *testing.T) {
 	t.Parallel()
 	b, _, web := offlineShop(t)
 	runtest.OK(t, os.WriteFile(filepath.Join(b.dir, "cache", localName), []byte("x"), 0o600))

@@ -78,8 +78,8 @@ func TestAnyCourseOfModes(t *testing.T) {
 	})
 }
 
-// TestAllows: each pair is decided and documented, and an unknown mode or operation is none.
-func TestAllows(t *testing.T) {
+// TestAllowsCoversEveryModeAndOperation: each pair is decided and documented, and an unknown mode or operation is none.
+func TestAllowsCoversEveryModeAndOperation(t *testing.T) {
 	t.Parallel()
 	b, err := os.ReadFile("../../docs/dev/offline.md")
 	runtest.OK(t, err)
@@ -156,9 +156,8 @@ func TestCatchingUp(t *testing.T) {
 	}
 }
 
-// TestDoubtsAreNotSaid: on a bad link there are many, and what matters is how
-// they end.
-func TestDoubtsAreNotSaid(t *testing.T) {
+// TestSuspicionsAreNotReported: on a bad link there are many, and what matters is how they end.
+func TestSuspicionsAreNotReported(t *testing.T) {
 	t.Parallel()
 	var reported atomic.Int64
 	b := newBoard(t, func(o *Options) {

@@ -223,7 +223,7 @@ func (w *modelWorld) connect(ctx context.Context, gone chan struct{}, address st
 	return l, "10.0.0.2", nil
 }
 
-// apply takes note of the plan that the node obeys from here on.
+// apply records the plan that the node follows from now on.
 func (w *modelWorld) apply(gone chan struct{}, p workload.Plan) error {
 	select {
 	case <-gone:

@@ -96,9 +96,9 @@ func TestHistoryIsKnownBeforeThePlan(t *testing.T) {
 	})
 }
 
-// TestPlanOfANeighbour is obeyed by a node that reaches no master, if it is newer;
-// and a master's word counts as ever when one is back.
-func TestPlanOfANeighbour(t *testing.T) {
+// TestNewerPlanFromNeighborIsApplied: this applies while no master is reachable. A master's plan counts again once it
+// is back.
+func TestNewerPlanFromNeighborIsApplied(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	b.online()

@@ -88,9 +88,9 @@ func TestNeighbourOfADamagedPlan(t *testing.T) {
 	}
 }
 
-// TestRefusedAfterDamage: a newer plan that cannot be obeyed does not make the next start
-// forget that the newest is damaged.
-func TestRefusedAfterDamage(t *testing.T) {
+// TestRefusedPlanKeepsTheDamageRecord: after a newer plan is refused, the next start still knows that the latest saved
+// plan is damaged.
+func TestRefusedPlanKeepsTheDamageRecord(t *testing.T) {
 	t.Parallel()
 	for trouble, damaged := range map[string][]string{
 		"using revision 2, which may be outdated": {planName},

@@ -47,9 +47,8 @@ func (b *board) waitConfirm(applied int64, errText string) {
 	})
 }
 
-// TestPlanIsOnDiskBeforeItIsObeyed, so that a power cut in between leaves a
-// node that knows what it does.
-func TestPlanIsOnDiskBeforeItIsObeyed(t *testing.T) {
+// TestPlanIsSavedBeforeItIsApplied, so that a power cut in between leaves a node that knows what it does.
+func TestPlanIsSavedBeforeItIsApplied(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	b.atApply = func(p workload.Plan) {
@@ -68,7 +67,7 @@ func TestPlanIsOnDiskBeforeItIsObeyed(t *testing.T) {
 	})
 }
 
-// TestNewestPlanWins: plans that came in between need not be obeyed.
+// TestNewestPlanWins: intermediate plans need not be applied.
 func TestNewestPlanWins(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
@@ -86,8 +85,8 @@ func TestNewestPlanWins(t *testing.T) {
 	})
 }
 
-// TestHeartbeatTellsOfAPlan, where the notice was lost.
-func TestHeartbeatTellsOfAPlan(t *testing.T) {
+// TestHeartbeatAnnouncesAPlan, where the notice was lost.
+func TestHeartbeatAnnouncesAPlan(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	b.online()
@@ -133,8 +132,7 @@ func TestRejectedPlanKeepsPrevious(t *testing.T) {
 	}
 }
 
-// TestRefusedFirstPlan leaves nothing on disk.
-func TestRefusedFirstPlan(t *testing.T) {
+func TestRefusedFirstPlanIsNotSaved(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	b.refuse = errors.New("cannot do that")
@@ -273,7 +271,7 @@ func TestNodeStartsWithDamagedPlan(t *testing.T) {
 		b.plans(t, plan(3, "info"))
 		b.edit(func() { b.refuse = errors.New("not on this kernel") })
 		b.start()
-		b.waitConfirm(0, "not on this kernel") // it does not claim to obey it
+		b.waitConfirm(0, "not on this kernel") // it does not claim to have applied it
 		b.edit(func() { b.refuse = nil })
 		b.give(plan(4, "info"))
 		b.waitConfirm(4, "")
@@ -299,8 +297,8 @@ func TestViewIsKept(t *testing.T) {
 	}
 }
 
-// TestStatesAreNoWrites: only who is in the cluster and where goes to disk.
-func TestStatesAreNoWrites(t *testing.T) {
+// TestStateChangesCauseNoWrites: only who is in the cluster and where goes to disk.
+func TestStateChangesCauseNoWrites(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	b.online()

@@ -14,7 +14,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestSession(t *testing.T) {
+func TestSessionAppliesPlanAndSendsReport(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	id := b.podman.Run(t, podmantest.Spec{Name: "web"})
@@ -49,7 +49,7 @@ func TestSession(t *testing.T) {
 	}
 }
 
-func TestAdvertisedAddressIsTold(t *testing.T) {
+func TestAdvertisedAddressIsReported(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, func(o *Options) { o.Identity.Advertise = "192.168.7.7" })
 	b.online()

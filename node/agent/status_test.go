@@ -56,9 +56,9 @@ func (b *board) dialled(more int) {
 	})
 }
 
-// TestOutcomesAreSaid: the first one, each of another kind, and none twice
-// because a port or a time differs.
-func TestOutcomesAreSaid(t *testing.T) {
+// TestOutcomesAreLoggedOncePerKind: the first one, each of another kind, and none twice because a port or a time
+// differs.
+func TestOutcomesAreLoggedOncePerKind(t *testing.T) {
 	t.Parallel()
 	log := &logbook{}
 	b := newBoard(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(log, nil)) })
@@ -196,7 +196,7 @@ func TestDoubtDoesNotQueue(t *testing.T) {
 	b.waitMode(ModeOffline)
 }
 
-func TestTenths(t *testing.T) {
+func TestRoundTenthsKeepsOneDecimal(t *testing.T) {
 	t.Parallel()
 	for in, want := range map[float64]float64{91.00502512562836: 91, 0.05: 0.1, 0: 0, 12.34: 12.3} {
 		if got := roundTenths(in); got != want {

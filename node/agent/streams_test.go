@@ -143,7 +143,7 @@ func must(w workload.Wire, err error) workload.Wire {
 	return w
 }
 
-// TestStreamsAreBounded, and end with whoever asked.
+// TestStreamsAreBounded: they also close when their client does.
 func TestStreamsAreBounded(t *testing.T) {
 	b := newBoard(t, func(o *Options) { o.Streams = talker{} })
 	b.start()
@@ -172,8 +172,8 @@ func TestStreamsAreBounded(t *testing.T) {
 	})
 }
 
-// TestStreamOfASession is dialled when the master asks, and ends with the session.
-func TestStreamOfASession(t *testing.T) {
+// TestStreamClosesWithItsSession: it is dialed at the master's request.
+func TestStreamClosesWithItsSession(t *testing.T) {
 	b := newBoard(t, func(o *Options) { o.Streams = talker{} })
 	stop := b.online()
 	b.master.notify(workload.Notice{Open: &workload.Open{ID: 7, Request: exec("web", "ls")}})

@@ -13,8 +13,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestRoutingRule: a VPN with its own routing table does not capture the cluster's range.
-func TestRoutingRule(t *testing.T) {
+// TestVPNDoesNotCaptureTheClusterRange: a VPN with its own routing table does not capture the cluster's range.
+func TestVPNDoesNotCaptureTheClusterRange(t *testing.T) {
 	runtime.LockOSThread() // never unlocked: the thread and its network end with the test
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Fatalf("create a network namespace (needs root): %v", err)

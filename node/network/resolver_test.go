@@ -13,9 +13,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestResolverStartsAgain: one that has ended by itself, here for want of the node's address, is started with the next
-// look at the network.
-func TestResolverStartsAgain(t *testing.T) {
+// TestExitedResolverIsRestarted: it exits because the node's address is missing, and the next check of the network
+// restarts it.
+func TestExitedResolverIsRestarted(t *testing.T) {
 	dir := t.TempDir()
 	starts := filepath.Join(dir, "starts")
 	if err := os.WriteFile(filepath.Join(dir, "nft"), []byte("#!/bin/sh\necho >>"+starts+"\nexec cat\n"), 0o700); err != nil {

@@ -143,7 +143,7 @@ func TestFullDiskKeepsTheNewestVersion(t *testing.T) {
 	}
 }
 
-func TestBothDamaged(t *testing.T) {
+func TestLoadFailsIfBothVersionsAreDamaged(t *testing.T) {
 	c := newCache(t)
 	save(t, c, plan{1, "a"}, true)
 	save(t, c, plan{2, "b"}, true)

@@ -58,9 +58,9 @@ func TestSaveBudget(t *testing.T) {
 	}
 }
 
-// TestTornSave cuts the power during each write of a save, with every subset of the sectors on disk. This release and
-// the older ones must find the plan that the node has applied, or the new one.
-func TestTornSave(t *testing.T) {
+// TestTornSaveLeavesAUsablePlan cuts the power during each write of a save, with every subset of the sectors on disk.
+// This release and the older ones must find the plan that the node has applied, or the new one.
+func TestTornSaveLeavesAUsablePlan(t *testing.T) {
 	const sector = 512
 	c, cut := newCache(t), newCache(t)
 	save(t, c, sized(1, 3000), true)

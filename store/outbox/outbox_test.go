@@ -334,7 +334,7 @@ func TestEntriesAreRenumberedAfterLostWrites(t *testing.T) {
 	r.want("401 event h")
 }
 
-func TestRefused(t *testing.T) {
+func TestInvalidOptionsAndLateAppendsAreRefused(t *testing.T) {
 	now := func() Moment { return Moment{} }
 	dir := t.TempDir()
 	for _, o := range []Options{

@@ -25,7 +25,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-func TestBadInput(t *testing.T) {
+func TestExpandRejectsInvalidInput(t *testing.T) {
 	good := Parts([][]byte{[]byte(`{"id":"one"}`)})
 	for name, in := range map[string][]byte{
 		"truncated": good[:len(good)-1], "not compressed": []byte("\xff\xff"), "too large": Parts([][]byte{make([]byte, maxBytes), {1}}),

@@ -184,8 +184,8 @@ func TestOutlivesItsDaemon(t *testing.T) {
 	}
 }
 
-// TestIsRestarted: a fencer that was killed is replaced with the next lease.
-func TestIsRestarted(t *testing.T) {
+// TestKilledFencerIsReplaced: a fencer that was killed is replaced with the next lease.
+func TestKilledFencerIsReplaced(t *testing.T) {
 	r := newGuardRig(t)
 	g := r.guard()
 	lease := Lease{Until: machine.Uptime() + time.Minute, Targets: []Target{{Container: "db"}}}

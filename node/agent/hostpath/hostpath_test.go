@@ -275,8 +275,8 @@ func TestNewDirectoryIsNoticed(t *testing.T) {
 	}
 }
 
-// TestConfigurationWritten: an editor writes a file in place, or puts another one there.
-func TestConfigurationWritten(t *testing.T) {
+// TestEditedConfigurationIsNoticed: an editor may write the file in place or replace it.
+func TestEditedConfigurationIsNoticed(t *testing.T) {
 	t.Parallel()
 	for name, format := range map[string]string{"etc/fstab": "UUID=1 %s/mnt/usb ext4 nofail 0 2\n", "etc/systemd/system/usb.mount": "[Mount]\nWhere=%s/mnt/usb\n"} {
 		t.Run(filepath.Base(name), func(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 )
 
-func TestShares(t *testing.T) {
+func TestSharesComeFromMountsAndFstab(t *testing.T) {
 	etc := t.TempDir()
 	runtest.OK(t, os.WriteFile(filepath.Join(etc, "mountinfo"), []byte(`1 1 8:1 / / rw - ext4 /dev/sda1 rw
 2 1 0:2 / /mnt/media rw - nfs4 nas:/media rw

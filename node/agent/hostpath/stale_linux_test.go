@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 )
 
-func TestStale(t *testing.T) {
+func TestUnmountedOrRepluggedDiskIsStale(t *testing.T) {
 	for name, c := range map[string]struct {
 		binds string
 		// held and mounted are the minor numbers of the container's disk and of the host's /mnt/usb. 1 is the root.

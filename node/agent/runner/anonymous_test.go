@@ -22,7 +22,7 @@ func TestAnonymousVolumesFollowTheirSlot(t *testing.T) {
 			})
 		}
 		apply := func(plan ...workload.Instance) {
-			r.obey(plan...)
+			r.applyPlan(plan...)
 			r.after(time.Minute)
 		}
 		apply(db("1"))
@@ -87,14 +87,14 @@ func TestNewAppInheritsNothingFromARemovedOne(t *testing.T) {
 			})
 		}
 		volumeOf := func(i workload.Instance) string {
-			r.obey(i)
+			r.applyPlan(i)
 			r.after(time.Minute)
 			return r.engine.named(i.ID).VolumeAt["/data"]
 		}
 		old := volumeOf(db("1", 1, 0))
 		held := db("2", 2, 2)
 		held.Hold = "waiting for another node"
-		r.obey(held)
+		r.applyPlan(held)
 		r.after(time.Minute)
 		if got := r.sight(); len(got) > 0 {
 			t.Errorf("while the new app waits: %v", got)

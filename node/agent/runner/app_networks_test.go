@@ -40,7 +40,7 @@ func TestChangedNetworkIsRecreated(t *testing.T) {
 			{"alone", workload.Network{}, nil, 8, false, ""},
 			{"changed alone", workload.Network{Internal: true}, nil, 10, false, ""},
 		} {
-			r.obey(append(step.others, on("web", "shop", step.net), on("db", "shop", step.net), instance("alone"))...)
+			r.applyPlan(append(step.others, on("web", "shop", step.net), on("db", "shop", step.net), instance("alone"))...)
 			synctest.Wait()
 			if now := r.status("web").State; strings.Contains(step.name, "changed") && now == workload.StateRunning {
 				t.Errorf("%s: with the old network it still counts as Running", step.name)
@@ -68,9 +68,9 @@ func TestExternalNetworkStays(t *testing.T) {
 				i.Networks = map[string]workload.Network{"lan": {Name: "lan", External: true}}
 			})
 		}
-		r.obey(web("it waits for its disk"))
+		r.applyPlan(web("it waits for its disk"))
 		r.after(time.Minute)
-		r.obey(web(""))
+		r.applyPlan(web(""))
 		r.after(time.Minute)
 		if s := r.want("web", workload.StateRunning, ""); s.Failures != 0 {
 			t.Errorf("web = %+v, want no failures", s)

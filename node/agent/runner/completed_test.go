@@ -30,7 +30,7 @@ func TestCompletedStaysSo(t *testing.T) {
 		web := func(version string) workload.Instance {
 			return instance("web", env("V", version), needs("seed", workload.ConditionCompleted))
 		}
-		r.obey(seed, web("1"))
+		r.applyPlan(seed, web("1"))
 		r.after(5 * time.Second)
 		settled := func(when, version string) {
 			t.Helper()
@@ -44,20 +44,20 @@ func TestCompletedStaysSo(t *testing.T) {
 		}
 		r.prune()
 		settled("pruned", "1")
-		r.obey(seed, web("2"))
+		r.applyPlan(seed, web("2"))
 		settled("after an update of what depends on it", "2")
 		r.stop()
 		r.start()
-		r.obey(seed, web("3"))
+		r.applyPlan(seed, web("3"))
 		settled("after a restart of the daemon", "3")
 		r.powerCut(podman.StateExited)
-		r.obey(seed, web("3"))
+		r.applyPlan(seed, web("3"))
 		settled("after a power cut", "3")
 		stopped := seed
 		stopped.Stopped = true
-		r.obey(stopped, web("3"))
+		r.applyPlan(stopped, web("3"))
 		r.after(time.Second)
-		r.obey(seed, web("3"))
+		r.applyPlan(seed, web("3"))
 		settled("stopped and started", "3")
 	})
 }
@@ -76,7 +76,7 @@ func TestCompletedInstanceCanRunAgain(t *testing.T) {
 				t.Errorf("%s: %d starts, completed: %v", when, n, r.Completed())
 			}
 		}
-		r.obey(seed)
+		r.applyPlan(seed)
 		runs("at first", 1)
 		r.prune()
 		runs("pruned", 1)
@@ -85,12 +85,12 @@ func TestCompletedInstanceCanRunAgain(t *testing.T) {
 		r.prune()
 		r.stop()
 		r.start()
-		r.obey()
+		r.applyPlan()
 		r.after(time.Second)
 		if ids := r.Completed(); len(ids) != 0 {
 			t.Errorf("not in the plan: %v", ids)
 		}
-		r.obey(seed)
+		r.applyPlan(seed)
 		runs("planned again", 3)
 	})
 }

@@ -39,7 +39,7 @@ func TestDamagedImageIsPulledAgain(t *testing.T) {
 						clear(r.engine.lives)
 					}
 				})
-				r.obey(instance("web"))
+				r.applyPlan(instance("web"))
 				r.after(time.Minute)
 				r.want("web", workload.StateRunning, "")
 				if looked.Load() != 1 {
@@ -61,7 +61,7 @@ func TestImageIsNotVerifiedRepeatedly(t *testing.T) {
 					r.engine.fails["create "+instance("web").ID] = fmt.Errorf("make it: %w: %s", podman.ErrRejected, says)
 					r.engine.suspected = func() { looked.Add(1) }
 				})
-				r.obey(instance("web"))
+				r.applyPlan(instance("web"))
 				r.after(checkAgain - time.Minute)
 				if s := r.want("web", workload.StateBackOff, says); looked.Load() != want || s.Failures < 10 {
 					t.Errorf("after %d failures the image was looked at %d times", s.Failures, looked.Load())
@@ -82,7 +82,7 @@ func TestDamagedContainersAreRecreated(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			run(t, func(r *rig) {
 				plan := []workload.Instance{instance("web"), instance("store"), instance("lamp")}
-				r.obey(plan...)
+				r.applyPlan(plan...)
 				r.after(time.Second)
 				r.stop()
 				var looked atomic.Int64
@@ -99,7 +99,7 @@ func TestDamagedContainersAreRecreated(t *testing.T) {
 					}
 				})
 				r.start()
-				r.obey(plan...)
+				r.applyPlan(plan...)
 				if spoilt {
 					r.after(10 * time.Second)
 				} else {
@@ -123,7 +123,7 @@ func TestDamagedContainersAreRecreated(t *testing.T) {
 func TestLostNetworkIsRecreated(t *testing.T) {
 	run(t, func(r *rig) {
 		web := instance("web", func(i *workload.Instance) { i.Spec.Networks = []workload.NetworkUse{{Name: "front"}} })
-		r.obey(web)
+		r.applyPlan(web)
 		r.after(time.Second)
 		r.stop()
 		r.engine.edit(func() {
@@ -133,7 +133,7 @@ func TestLostNetworkIsRecreated(t *testing.T) {
 			r.engine.networks = map[string]podman.Network{}
 		})
 		r.start()
-		r.obey(web)
+		r.applyPlan(web)
 		r.after(firstDelay / 2)
 		r.want("web", workload.StateRunning, "")
 		if n := r.count("create"); n != 1 {
@@ -142,10 +142,11 @@ func TestLostNetworkIsRecreated(t *testing.T) {
 	})
 }
 
-// TestSilentDamage checks that any failure causes a verification if a power cut may have interrupted the image's pull.
-func TestSilentDamage(t *testing.T) {
+// TestFailureAfterPowerCutVerifiesImage checks that any failure causes a verification if a power cut may have
+// interrupted the image's pull.
+func TestFailureAfterPowerCutVerifiesImage(t *testing.T) {
 	run(t, func(r *rig) {
-		r.obey(instance("web"))
+		r.applyPlan(instance("web"))
 		r.after(time.Second)
 		r.engine.edit(func() {
 			r.engine.lives["web"] = life{runs: 10 * time.Millisecond, code: 1}
@@ -153,7 +154,7 @@ func TestSilentDamage(t *testing.T) {
 		})
 		r.opts.Unverified = func(string) bool { return true }
 		r.powerCut(podman.StateExited)
-		r.obey(instance("web"))
+		r.applyPlan(instance("web"))
 		r.after(time.Minute)
 		r.want("web", workload.StateRunning, "")
 	})

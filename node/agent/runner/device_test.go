@@ -26,7 +26,7 @@ func TestRenumberedDeviceRecreatesContainer(t *testing.T) {
 		i := instance("radio", func(i *workload.Instance) {
 			i.Spec.Devices = []workload.Device{{Source: stick, Target: "/dev/radio"}}
 		})
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(time.Minute)
 		for _, step := range []struct {
 			device  string

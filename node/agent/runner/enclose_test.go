@@ -66,7 +66,7 @@ func runEnclosing(t *testing.T, test func(r *rig, k *fakeKeeper, apply func(vers
 				i.Spec.Image, i.Spec.Mounts = "db", []workload.Mount{{Type: workload.MountBind, Source: "/srv/pg", Target: "/pg"}}
 			})
 			k.with(func() { k.protected = protected })
-			r.obey(i)
+			r.applyPlan(i)
 			r.after(time.Minute)
 			r.want("db", workload.StateRunning, "")
 			if len(r.engine.boxes) != 1 {

@@ -49,7 +49,7 @@ func (r *rig) behave(service string, l life) { r.engine.edit(func() { r.engine.l
 
 func TestJobResults(t *testing.T) {
 	run(t, func(r *rig) {
-		r.obey(dump(health(time.Second)))
+		r.applyPlan(dump(health(time.Second)))
 		r.after(time.Minute)
 		idle := r.want("dump", workload.StateIdle, "")
 		for n, c := range []struct {
@@ -75,7 +75,7 @@ func TestJobResults(t *testing.T) {
 			}
 			r.after(time.Minute)
 			if run := ended(c.problem, n+1); run.ExitCode != c.code || !slices.Equal(run.Output, c.says) {
-				t.Errorf("got %+v", run)
+				t.Errorf("run = %+v, want exit code %v and output %q", run, c.code, c.says)
 			}
 			r.want("dump", workload.StateIdle, "")
 		}
@@ -89,7 +89,7 @@ func TestJobThatCannotStart(t *testing.T) {
 	run(t, func(r *rig) {
 		job := dump()
 		r.engine.edit(func() { r.engine.fails["start "+job.ID] = fmt.Errorf("%w: no such command", podman.ErrRejected) })
-		r.obey(job)
+		r.applyPlan(job)
 		for n := range 3 { // the container is recreated in between
 			ended := r.request(time.Hour, time.Time{})
 			r.after(time.Minute)
@@ -97,7 +97,7 @@ func TestJobThatCannotStart(t *testing.T) {
 			r.want("dump", workload.StateIdle, "")
 		}
 		r.engine.edit(func() { r.engine.fails["pull new"] = errors.New("registry is down") })
-		r.obey(dump(func(i *workload.Instance) { i.Spec.Image = "new" }))
+		r.applyPlan(dump(func(i *workload.Instance) { i.Spec.Image = "new" }))
 		ended := r.request(time.Minute, time.Time{})
 		r.after(2 * time.Minute)
 		ended("did not start within", 3)
@@ -107,7 +107,7 @@ func TestJobThatCannotStart(t *testing.T) {
 func TestJobRetries(t *testing.T) {
 	run(t, func(r *rig) {
 		r.behave("dump", life{runs: time.Second, code: 1})
-		r.obey(dump(policy(workload.RestartOnFailure, 2)))
+		r.applyPlan(dump(policy(workload.RestartOnFailure, 2)))
 		for n := range 2 {
 			ended := r.request(time.Hour, time.Time{})
 			r.after(time.Minute)
@@ -121,7 +121,7 @@ func TestJobWaitsForDependency(t *testing.T) {
 	run(t, func(r *rig) {
 		db, job := instance("db"), dump(needs("db", workload.ConditionStarted))
 		r.behave("dump", life{runs: time.Second})
-		r.obey(db, job)
+		r.applyPlan(db, job)
 		r.after(time.Second)
 		r.Suspend([]string{db.ID})
 		r.after(time.Second)
@@ -141,10 +141,10 @@ func TestJobStopped(t *testing.T) {
 	run(t, func(r *rig) {
 		job, stopped := dump(), dump()
 		stopped.Stopped = true
-		r.obey(job)
+		r.applyPlan(job)
 		ended := r.request(time.Hour, time.Time{})
 		r.after(time.Second)
-		r.obey(stopped)
+		r.applyPlan(stopped)
 		r.after(time.Second)
 		ended("stopped by the node's plan", 1) // although it exits with code 0
 		if s := r.status("dump"); !s.Halted {
@@ -158,9 +158,9 @@ func TestJobStopped(t *testing.T) {
 		r.behave("dump", life{runs: time.Second})
 		ended = r.request(time.Hour, time.Time{})
 		r.after(time.Second) // the plan may arrive after the request
-		r.obey(stopped)
+		r.applyPlan(stopped)
 		r.after(time.Minute)
-		r.obey(job)
+		r.applyPlan(job)
 		r.after(time.Minute)
 		ended("", 2)
 	})
@@ -170,18 +170,18 @@ func TestJobFinishesForADrain(t *testing.T) {
 	run(t, func(r *rig) {
 		job := dump()
 		r.behave("dump", life{runs: time.Minute})
-		r.obey(job)
+		r.applyPlan(job)
 		ended := r.request(time.Hour, time.Time{})
 		r.after(time.Second)
 		r.want("dump", workload.StateIdle, "")
 		job.Finish, job.StopMark = true, 7
-		r.obey(job)
+		r.applyPlan(job)
 		r.after(time.Second)
 		if s := r.want("dump", workload.StateRunning, ""); s.StopMark != 7 {
 			t.Errorf("not confirmed: %+v", s)
 		}
 		job.Stopped = true
-		r.obey(job)
+		r.applyPlan(job)
 		r.after(30 * time.Second)
 		if s := r.want("dump", workload.StateRunning, ""); s.Halted {
 			t.Errorf("halted during the run: %+v", s)
@@ -199,11 +199,11 @@ func TestJobFinishesForADrain(t *testing.T) {
 func TestJobOutlivesUpdate(t *testing.T) {
 	run(t, func(r *rig) {
 		r.behave("dump", life{runs: time.Hour, says: []string{"done"}})
-		r.obey(instance("db"), dump(needs("db", workload.ConditionStarted)))
+		r.applyPlan(instance("db"), dump(needs("db", workload.ConditionStarted)))
 		ended := r.request(2*time.Hour, time.Time{})
 		r.after(time.Second)
 		db, job := instance("db", env("V", "2")), dump(env("V", "2"), needs("db", workload.ConditionStarted))
-		r.obey(db, job)
+		r.applyPlan(db, job)
 		r.after(time.Minute)
 		states := map[string]workload.InstanceState{}
 		for _, s := range r.Statuses() {
@@ -218,7 +218,7 @@ func TestJobOutlivesUpdate(t *testing.T) {
 		}
 		ended = r.request(2*time.Hour, time.Time{})
 		r.after(time.Second)
-		r.obey()
+		r.applyPlan()
 		r.after(time.Minute)
 		ended("no longer in the node's plan", 2)
 	})
@@ -242,11 +242,11 @@ func TestJobResumed(t *testing.T) {
 			run(t, func(r *rig) {
 				job, requested := dump(policy(c.policy, 0)), time.Now()
 				r.behave("dump", life{runs: 5 * time.Minute})
-				r.obey(job)
+				r.applyPlan(job)
 				r.request(time.Hour, time.Time{})
 				r.after(time.Second)
 				c.interrupt(r)
-				r.obey(job)
+				r.applyPlan(job)
 				r.after(time.Second)
 				ended := r.request(time.Hour, requested)
 				r.after(10 * time.Minute)
@@ -264,7 +264,7 @@ func TestWaitingJobResumed(t *testing.T) {
 		job := dump(needs("seed", workload.ConditionCompleted))
 		r.behave("seed", life{runs: 5 * time.Minute})
 		r.behave("dump", life{runs: time.Second})
-		r.obey(seed, job)
+		r.applyPlan(seed, job)
 		r.after(time.Second)
 		requested := time.Now()
 		r.request(time.Hour, time.Time{})
@@ -272,14 +272,14 @@ func TestWaitingJobResumed(t *testing.T) {
 		r.want("dump", workload.StatePending, "waiting for seed")
 		r.stop()
 		r.start()
-		r.obey(seed, job)
+		r.applyPlan(seed, job)
 		ended := r.request(time.Hour, requested)
 		r.after(10 * time.Minute)
 		ended("", 1)
 	})
 }
 
-func TestEnable(t *testing.T) {
+func TestGatedInstanceRunsOnlyWhileEnabled(t *testing.T) {
 	run(t, func(r *rig) {
 		display, web := instance("display"), instance("web", needs("display", workload.ConditionStarted))
 		display.Gate = workload.GateRule
@@ -291,7 +291,7 @@ func TestEnable(t *testing.T) {
 				t.Errorf("counted as a restart: %+v", s)
 			}
 		}
-		r.obey(display, web)
+		r.applyPlan(display, web)
 		r.after(time.Second)
 		r.want("display", workload.StateIdle, "")
 		r.want("web", workload.StatePending, "waiting for display")
@@ -302,7 +302,7 @@ func TestEnable(t *testing.T) {
 		r.want("web", workload.StateRunning, "")
 		r.stop()
 		r.start()
-		r.obey(display, web)
+		r.applyPlan(display, web)
 		r.after(time.Minute)
 		if r.want("display", workload.StateRunning, ""); r.count("start "+display.ID) != 2 {
 			t.Errorf("calls: %v", r.order("start", "stop"))

@@ -48,13 +48,13 @@ func testBridge(t *testing.T, state podman.State) {
 		r.start()
 		old, next := instance("web", config("v1")), instance("web", newer, config("v2"))
 		plan := []workload.Instance{proxy, next, instance("seed", job, newer)}
-		r.obey(proxy, old, instance("seed", job))
+		r.applyPlan(proxy, old, instance("seed", job))
 		r.after(time.Second)
-		r.obey(plan...)
+		r.applyPlan(plan...)
 		r.after(time.Second)
 		r.engine.edit(func() { r.engine.fails["start "+old.ID] = podman.ErrPortInUse })
 		r.powerCut(state)
-		r.obey(plan...)
+		r.applyPlan(plan...)
 		r.after(time.Hour)
 		if n := r.count("start " + old.ID); n > 25 {
 			t.Errorf("%d failed starts in an hour", n)
@@ -75,7 +75,7 @@ func testBridge(t *testing.T, state podman.State) {
 		starts := r.count("start " + old.ID)
 		r.engine.edit(func() { r.engine.images["app:2"] = podman.Image{ID: "i-2"} })
 		r.powerCut(state)
-		r.obey(plan...)
+		r.applyPlan(plan...)
 		r.after(time.Minute)
 		r.want("web", workload.StateRunning, "")
 		if got := r.sight(); len(got) != len(plan) || r.count("start "+old.ID) != starts {
@@ -84,17 +84,17 @@ func testBridge(t *testing.T, state podman.State) {
 	})
 }
 
-// TestBridgeOverDependency: the old one serves also while the image is not here of what
-// its successor depends on.
-func TestBridgeOverDependency(t *testing.T) {
+// TestOldInstanceServesDuringDependencyPull: the old instance serves while the image of its successor's dependency is
+// missing.
+func TestOldInstanceServesDuringDependencyPull(t *testing.T) {
 	run(t, func(r *rig) {
 		newer := func(i *workload.Instance) { i.Spec.Image = "app:2" }
 		slot := func(i *workload.Instance) { i.Spec.Env = map[string]string{"V": "2"} }
 		web, db := instance("web", needs("db", workload.ConditionStarted)), instance("db")
-		r.obey(web, db)
+		r.applyPlan(web, db)
 		r.after(time.Second)
 		next := instance("web", needs("db", workload.ConditionStarted), slot)
-		r.obey(next, instance("db", newer))
+		r.applyPlan(next, instance("db", newer))
 		r.after(time.Hour)
 		if got := r.sight(); !slices.Equal(got, []string{db.ID + " running run 1", web.ID + " running run 1"}) {
 			t.Errorf("without the image: %v", got)
@@ -107,19 +107,19 @@ func TestBridgeOverDependency(t *testing.T) {
 	})
 }
 
-// TestBridgeOverHold: the old one serves also while its successor waits for a service on
-// another board, and again after a power cut.
-func TestBridgeOverHold(t *testing.T) {
+// TestOldInstanceServesWhileSuccessorIsHeld: the successor waits for a service on another node. This also holds after a
+// power cut.
+func TestOldInstanceServesWhileSuccessorIsHeld(t *testing.T) {
 	run(t, func(r *rig) {
 		old, next := instance("web"), instance("web", env("V", "2"))
 		held := next
 		held.Hold = "waits for db on kitchen to start"
-		r.obey(old)
+		r.applyPlan(old)
 		r.after(time.Second)
-		r.obey(held)
+		r.applyPlan(held)
 		r.after(time.Hour)
 		r.powerCut(podman.StateExited)
-		r.obey(held)
+		r.applyPlan(held)
 		r.after(time.Minute)
 		if got := r.sight(); !slices.Equal(got, []string{old.ID + " running run 2"}) {
 			t.Errorf("while the new one is held: %v", got)
@@ -129,7 +129,7 @@ func TestBridgeOverHold(t *testing.T) {
 				t.Errorf("old instance = %+v, want it running with the reason %q", s, held.Hold)
 			}
 		}
-		r.obey(next)
+		r.applyPlan(next)
 		r.after(time.Minute)
 		if got := r.sight(); !slices.Equal(got, []string{next.ID + " running run 1"}) {
 			t.Errorf("when it may start: %v", got)
@@ -137,15 +137,14 @@ func TestBridgeOverHold(t *testing.T) {
 	})
 }
 
-// TestBridgeThatEnds: while the new one is held an old one that ends by itself is started
-// again, with pauses.
-func TestBridgeThatEnds(t *testing.T) {
+// TestOldInstanceRestartsWhileSuccessorIsHeld: if it exits by itself, it is restarted with a backoff.
+func TestOldInstanceRestartsWhileSuccessorIsHeld(t *testing.T) {
 	run(t, func(r *rig) {
 		old, held := instance("web"), instance("web", env("V", "2"), func(i *workload.Instance) { i.Hold = "waits for db on kitchen to start" })
 		r.engine.lives["web"] = life{runs: 10 * time.Minute, code: 1}
-		r.obey(old)
+		r.applyPlan(old)
 		r.after(time.Second)
-		r.obey(held)
+		r.applyPlan(held)
 		r.after(35 * time.Minute)
 		if got := r.sight(); !slices.Equal(got, []string{old.ID + " running run 4"}) {
 			t.Errorf("while the new one is held: %v", got)
@@ -168,12 +167,12 @@ func TestBridgeBesideAFinishedJob(t *testing.T) {
 		job := instance("calibrate", sensor, func(i *workload.Instance) { i.Spec.Restart.Policy = workload.RestartNo })
 		old := instance("reader", sensor)
 		r.engine.lives["calibrate"] = life{runs: time.Second}
-		r.obey(job)
+		r.applyPlan(job)
 		r.after(time.Minute)
 		r.prune()
-		r.obey(job, old)
+		r.applyPlan(job, old)
 		r.after(time.Minute)
-		r.obey(job, instance("reader", sensor, env("V", "2"), func(i *workload.Instance) { i.Hold = "waits for db on kitchen to start" }))
+		r.applyPlan(job, instance("reader", sensor, env("V", "2"), func(i *workload.Instance) { i.Hold = "waits for db on kitchen to start" }))
 		r.after(time.Minute)
 		if got := r.sight(); !slices.Equal(got, []string{old.ID + " running run 1"}) {
 			t.Errorf("while the new one is held: %v", got)
@@ -181,9 +180,9 @@ func TestBridgeBesideAFinishedJob(t *testing.T) {
 	})
 }
 
-// TestBridgeHoldsUpNobody: what the other board waits for may be what can only start here
-// once the old one lets it.
-func TestBridgeHoldsUpNobody(t *testing.T) {
+// TestOldInstanceBlocksNoOtherInstance: what the other board waits for may be what can only start here once the old one
+// lets it.
+func TestOldInstanceBlocksNoOtherInstance(t *testing.T) {
 	port := func(i *workload.Instance) { i.Spec.Ports = []workload.PublishedPort{{HostPort: 80, ContainerPort: 80}} }
 	hold := func(i *workload.Instance) { i.Hold = "waits for api on kitchen to start" }
 	second := func(i *workload.Instance) { i.Slot = "2" }
@@ -212,9 +211,9 @@ func TestBridgeHoldsUpNobody(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
-				r.obey(c.before...)
+				r.applyPlan(c.before...)
 				r.after(time.Second)
-				r.obey(c.after...)
+				r.applyPlan(c.after...)
 				r.after(time.Minute)
 				var want []string
 				for _, i := range c.want {
@@ -228,17 +227,17 @@ func TestBridgeHoldsUpNobody(t *testing.T) {
 	}
 }
 
-// TestGraceAfterRestart: a daemon that never had its spec gives a container the time to
-// end that it was made with.
-func TestGraceAfterRestart(t *testing.T) {
+// TestGracePeriodSurvivesDaemonRestart: a daemon that never had the spec uses the grace period with which the container
+// was created.
+func TestGracePeriodSurvivesDaemonRestart(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["db"] = life{slow: 30 * time.Second}
 		old := instance("db", func(i *workload.Instance) { i.Spec.StopGrace = topology.Duration(time.Minute) })
-		r.obey(old)
+		r.applyPlan(old)
 		r.after(time.Second)
 		r.stop()
 		r.start()
-		r.obey(instance("db"))
+		r.applyPlan(instance("db"))
 		r.after(20 * time.Second)
 		if got := r.sight(); !slices.Equal(got, []string{old.ID + " running run 1"}) {
 			t.Errorf("20 s after its stop signal: %v", got)
@@ -265,7 +264,7 @@ func TestUnreachableMasterIsNoFailure(t *testing.T) {
 		r.stop()
 		r.opts.Files = files
 		r.start()
-		r.obey(instance("web"))
+		r.applyPlan(instance("web"))
 		r.after(20 * time.Second)
 		if s := r.want("web", workload.StateBackOff, "no master is reachable"); s.Failures != 0 {
 			t.Errorf("%d failures, which would fail a rollout", s.Failures)

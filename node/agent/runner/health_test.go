@@ -12,11 +12,11 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestHealth(t *testing.T) {
+func TestUnhealthyContainerIsRestartedWithBackoff(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["web"] = life{unhealthy: true}
 		i := instance("web", health(5*time.Second))
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(time.Second)
 		r.want("web", workload.StateRunning, "")
 		r.after(14300 * time.Millisecond)
@@ -43,9 +43,9 @@ func TestHealth(t *testing.T) {
 	})
 }
 
-// TestTellsOfItsCheck: the masters hear whether a health check is made of a container, be it
-// the file's or the image's, and how long it may take. They hear it before the container runs.
-func TestTellsOfItsCheck(t *testing.T) {
+// TestStatusReportsTheHealthCheck: before the container runs, the masters learn whether it has a health check, from the
+// file or the image, and how long that may take.
+func TestStatusReportsTheHealthCheck(t *testing.T) {
 	file := func(image string, h *workload.HealthCheck) func(*workload.Instance) {
 		return func(i *workload.Instance) { i.Spec.Image, i.Spec.Health = image, h }
 	}
@@ -59,7 +59,7 @@ func TestTellsOfItsCheck(t *testing.T) {
 		}
 		r.stop()
 		r.start()
-		r.obey(
+		r.applyPlan(
 			instance("image", file("checked", nil)),
 			instance("none", file("app", nil)),
 			instance("file", health(time.Minute)),
@@ -107,7 +107,7 @@ func TestFailedChecksAreCounted(t *testing.T) {
 // TestFailedChecksRestartContainer: a healthy container is restarted after the configured number of failed checks.
 func TestFailedChecksRestartContainer(t *testing.T) {
 	run(t, func(r *rig) {
-		r.obey(instance("web", health(5*time.Second)))
+		r.applyPlan(instance("web", health(5*time.Second)))
 		r.after(10500 * time.Millisecond)
 		r.want("web", workload.StateHealthy, "")
 		r.engine.edit(func() { r.engine.lives["web"] = life{unhealthy: true} })
@@ -118,18 +118,18 @@ func TestFailedChecksRestartContainer(t *testing.T) {
 	})
 }
 
-// TestChecksWait: early checks do not compete with starts, except of what a start waits for.
-func TestChecksWait(t *testing.T) {
+// TestEarlyChecksYieldToStarts: the exception is a check that a start waits for.
+func TestEarlyChecksYieldToStarts(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.edit(func() { r.engine.slow, r.engine.lives["db"] = 500*time.Millisecond, life{unhealthy: true} })
 		plan := []workload.Instance{instance("db", health(time.Minute)), instance("web", needs("db", workload.ConditionHealthy))}
-		r.obey(plan...)
+		r.applyPlan(plan...)
 		r.after(3100 * time.Millisecond)
 		r.want("db", workload.StateRunning, "")
 		for i := range 4 * maxStarts {
 			plan = append(plan, instance(fmt.Sprint("more", i), health(time.Minute)))
 		}
-		r.obey(plan...)
+		r.applyPlan(plan...)
 		r.after(30 * time.Second)
 		r.want("more0", workload.StateHealthy, "")
 		var during []string
@@ -156,18 +156,18 @@ func TestFailedQueriesDoNotBlockStop(t *testing.T) {
 					i.Spec.Ports = []workload.PublishedPort{{HostPort: 53, ContainerPort: 53, Protocol: "udp"}}
 				})
 				r.engine.edit(func() { r.engine.address = "10.0.0.1" })
-				r.obey(i)
+				r.applyPlan(i)
 				r.after(time.Second)
 				r.stop()
 				r.engine.edit(func() { r.engine.fails[question] = podman.ErrRejected })
 				r.start()
-				r.obey(i)
+				r.applyPlan(i)
 				r.after(300 * time.Millisecond)
 				if r.want("dns", workload.StateRunning, ""); r.count(question) == 0 {
 					t.Error("Podman was not asked")
 				}
 				i.Stopped = true
-				r.obey(i)
+				r.applyPlan(i)
 				r.after(100 * time.Millisecond)
 				r.want("dns", workload.StateStopped, "stopped by the node's plan")
 			})

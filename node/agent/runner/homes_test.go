@@ -43,7 +43,7 @@ func TestHomes(t *testing.T) {
 				t.Fatalf("NoVolumes is %t with a %s", s.NoVolumes, kind)
 			}
 		}
-		r.obey(db)
+		r.applyPlan(db)
 		r.after(time.Minute)
 		r.want("db", workload.StatePending, "waiting for the disk")
 
@@ -76,7 +76,7 @@ func TestHomes(t *testing.T) {
 		r.engine.volumes["other"] = podman.Volume{Name: "other", Mountpoint: point}
 		r.engine.mu.Unlock()
 		runtest.OK(t, os.WriteFile(filepath.Join(dir, "file"), nil, 0o600))
-		r.obey(instance("db", housed(dir, 2)))
+		r.applyPlan(instance("db", housed(dir, 2)))
 		expect(2, podman.MountBind)
 		if left := slices.Sorted(maps.Keys(r.engine.volumes)); !slices.Equal(left, []string{"other", homePrefix + "stray"}) {
 			t.Errorf("volumes %q are left, want only the foreign one and the one with files", left)

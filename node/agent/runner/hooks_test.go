@@ -55,7 +55,7 @@ func (r *rig) restartDaemon(instances ...workload.Instance) {
 		r.opts.HookDir = r.t.TempDir()
 	}
 	r.start()
-	r.obey(instances...)
+	r.applyPlan(instances...)
 	r.after(time.Millisecond)
 	r.post(context.Background(), r.survey) // a changed volume directory can cause one before the first snapshot
 }
@@ -94,11 +94,11 @@ func TestPreStartRunsBeforeEachStart(t *testing.T) {
 		r.wantCalls(started, 4)
 
 		r.powerCut(podman.StateExited)
-		r.obey(web)
+		r.applyPlan(web)
 		r.after(3 * time.Minute)
 		r.want("web", workload.StateRunning, "")
 		if r.wantCalls(started, 6); len(r.sight()) != 1 || len(r.Statuses()) != 1 {
-			t.Errorf("got %v", r.sight())
+			t.Errorf("containers = %v, want one, with one status", r.sight())
 		}
 	})
 }
@@ -107,10 +107,10 @@ func TestPreStartFails(t *testing.T) {
 	run(t, func(r *rig) {
 		web, once := instance("web", steps("fill")), instance("once", steps("fill"), policy(workload.RestartNo, 0))
 		r.stepsLive(life{runs: time.Second, code: 3, says: []string{"trying", "no such table"}})
-		r.obey(web, once)
+		r.applyPlan(web, once)
 		r.after(1500 * time.Millisecond)
 		if s := r.want("web", workload.StateBackOff, "pre_start hook 1 exited with code 3: no such table"); len(s.Log) != 2 || s.ReasonMarks == "" {
-			t.Errorf("got %+v", s)
+			t.Errorf("status = %+v, want two log lines and reason marks", s)
 		}
 		r.stepsLive(life{runs: time.Second})
 		r.after(time.Minute)
@@ -142,7 +142,7 @@ func TestPreStartIsStoppedAndFenced(t *testing.T) {
 		r.ack(time.Hour)
 		r.after(time.Second)
 		db.Stopped = true
-		r.obey(db)
+		r.applyPlan(db)
 		if r.after(5 * time.Second); r.status("db").Halted {
 			t.Error("the data counts as unused while a hook runs")
 		}
@@ -181,7 +181,7 @@ func TestPostStart(t *testing.T) {
 
 		r.engine.edit(func() { r.engine.lives["register"] = life{runs: time.Hour} })
 		r.after(time.Minute)
-		r.obey()
+		r.applyPlan()
 		if r.after(time.Second); len(r.sight()) > 0 {
 			t.Errorf("a hook delays the removal: %v", r.sight())
 		}
@@ -217,14 +217,14 @@ func TestStepsShareVolumes(t *testing.T) {
 			i.Spec.NetworkMode, i.Spec.Mounts = "service:web", []workload.Mount{scratch}
 		})
 		r.stepsLive(life{runs: time.Minute})
-		r.obey(web, sidecar)
+		r.applyPlan(web, sidecar)
 		r.after(time.Second)
 		step, own := r.engine.named(stepName(web.ID)).VolumeAt, r.engine.named(web.ID).VolumeAt
 		r.after(2 * time.Minute)
 		if other := r.engine.named(sidecar.ID).VolumeAt; len(own) != 2 || step["/out"] != own["/in"] || other["/in"] != own["/in"] || step["/data"] != own["/data"] {
 			t.Errorf("the service has %v, its step %v and its sidecar %v", own, step, other)
 		}
-		r.obey()
+		r.applyPlan()
 		r.after(time.Minute)
 		r.engine.edit(func() {
 			if _, kept := r.engine.volumes[own["/in"]]; kept {

@@ -8,9 +8,9 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// TestKillContainer kills a process of the container's control group, and none
-// that only has its number.
-func TestKillContainer(t *testing.T) {
+// TestKillContainerSparesAReusedPID kills a process of the container's control group, and none that only has its
+// number.
+func TestKillContainerSparesAReusedPID(t *testing.T) {
 	t.Parallel()
 	sleep := exec.Command("sleep", "60")
 	if err := sleep.Start(); err != nil {

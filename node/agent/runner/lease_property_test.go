@@ -28,7 +28,7 @@ func TestExclusiveNeverOutlivesLease(t *testing.T) {
 			c.opts.Kill = c.kill
 			c.engine.lives["motor"] = life{slow: time.Minute}
 			c.start()
-			c.obey(instance("motor", exclusive))
+			c.applyPlan(instance("motor", exclusive))
 			for _, n := range seed {
 				c.step(n)
 				for until := time.Now().Add(time.Duration(n%9) * time.Second); time.Now().Before(until); {
@@ -89,15 +89,15 @@ func (c *cuts) step(n int) {
 		c.after(time.Minute)
 		c.stop()
 		c.start()
-		c.obey(instance("motor", exclusive))
+		c.applyPlan(instance("motor", exclusive))
 	case 11:
-		c.obey()
+		c.applyPlan()
 	case 12:
-		c.obey(instance("motor", exclusive, func(i *workload.Instance) { i.Stopped = true }))
+		c.applyPlan(instance("motor", exclusive, func(i *workload.Instance) { i.Stopped = true }))
 	case 13:
-		c.obey(instance("motor", exclusive, env("VERSION", fmt.Sprint(n/16%3))))
+		c.applyPlan(instance("motor", exclusive, env("VERSION", fmt.Sprint(n/16%3))))
 	default:
-		c.obey(instance("motor", exclusive))
+		c.applyPlan(instance("motor", exclusive))
 	}
 }
 

@@ -22,7 +22,7 @@ func TestExclusiveRunsOnlyWithLease(t *testing.T) {
 		i := instance("motor", exclusive, func(i *workload.Instance) { i.Spec.StopGrace = topology.Duration(5 * time.Second) })
 		other := instance("web")
 		r.engine.lives["motor"] = life{slow: time.Minute} // it ignores the stop signal
-		r.obey(i, other)
+		r.applyPlan(i, other)
 		r.after(time.Minute)
 		r.want("motor", workload.StatePending, "waiting for a master to acknowledge this node")
 		for range 5 {
@@ -53,7 +53,7 @@ func TestExclusiveRunsOnlyWithLease(t *testing.T) {
 func TestExclusiveAcrossTheDaemonsEnd(t *testing.T) {
 	run(t, func(r *rig) {
 		i, other := instance("motor", exclusive), instance("web")
-		r.obey(i, other)
+		r.applyPlan(i, other)
 		r.ack(30 * time.Second)
 		r.after(time.Second)
 		r.want("motor", workload.StateRunning, "")
@@ -64,7 +64,7 @@ func TestExclusiveAcrossTheDaemonsEnd(t *testing.T) {
 		}
 		r.engine.edit(func() { r.engine.begin(r.engine.find(i.ID)) }) // a daemon that was killed
 		r.start()
-		r.obey(i, other)
+		r.applyPlan(i, other)
 		r.after(5 * time.Second)
 		if runs() {
 			t.Error("it runs before a master was heard")
@@ -82,10 +82,10 @@ func TestKillsWithoutPodman(t *testing.T) {
 	for name, break_ := range map[string]func(*rig){
 		"down":  func(r *rig) { r.engine.edit(func() { r.engine.down = podman.ErrRefused; r.engine.changed() }) },
 		"hangs": func(r *rig) { r.engine.edit(func() { r.engine.slow = time.Hour }) },
-		"to go": func(r *rig) { r.engine.edit(func() { r.engine.slow = time.Hour }); r.obey() },
+		"to go": func(r *rig) { r.engine.edit(func() { r.engine.slow = time.Hour }); r.applyPlan() },
 		"to stop": func(r *rig) {
 			r.engine.edit(func() { r.engine.slow = time.Hour })
-			r.obey(instance("motor", exclusive, func(i *workload.Instance) { i.Stopped = true }))
+			r.applyPlan(instance("motor", exclusive, func(i *workload.Instance) { i.Stopped = true }))
 			r.after(time.Second)
 			if s := r.Statuses(); s[0].Halted {
 				r.t.Errorf("it says that it has stopped: %+v", s)
@@ -102,7 +102,7 @@ func TestKillsWithoutPodman(t *testing.T) {
 					return nil
 				}
 				r.start()
-				r.obey(instance("motor", exclusive))
+				r.applyPlan(instance("motor", exclusive))
 				r.ack(30 * time.Second)
 				r.after(time.Second)
 				r.want("motor", workload.StateRunning, "")
@@ -117,11 +117,11 @@ func TestKillsWithoutPodman(t *testing.T) {
 	}
 }
 
-// TestHeardWithoutALease: a master that answers ends the silence, and gives an
-// exclusive instance nothing.
-func TestHeardWithoutALease(t *testing.T) {
+// TestContactAloneGrantsNoLease: a master's response ends the disconnection, but does not let an exclusive instance
+// run.
+func TestContactAloneGrantsNoLease(t *testing.T) {
 	run(t, func(r *rig) {
-		r.obey(instance("motor", exclusive), instance("web", func(i *workload.Instance) { i.Spec.StopAfter = topology.Duration(10 * time.Minute) }))
+		r.applyPlan(instance("motor", exclusive), instance("web", func(i *workload.Instance) { i.Spec.StopAfter = topology.Duration(10 * time.Minute) }))
 		r.ack(30 * time.Second)
 		for range 20 {
 			r.after(time.Minute)
@@ -136,7 +136,7 @@ func TestHeardWithoutALease(t *testing.T) {
 
 func TestStopAfterStopsDisconnectedInstance(t *testing.T) {
 	run(t, func(r *rig) {
-		r.obey(instance("web", func(i *workload.Instance) { i.Spec.StopAfter = topology.Duration(10 * time.Minute) }))
+		r.applyPlan(instance("web", func(i *workload.Instance) { i.Spec.StopAfter = topology.Duration(10 * time.Minute) }))
 		r.after(9 * time.Minute)
 		r.want("web", workload.StateRunning, "")
 		r.after(61 * time.Second)
@@ -162,7 +162,7 @@ func TestStopAfterOverAReboot(t *testing.T) {
 		limited := func(after time.Duration) func(*workload.Instance) {
 			return func(i *workload.Instance) { i.Spec.StopAfter = topology.Duration(after) }
 		}
-		r.obey(instance("web", limited(10*time.Minute)), instance("over", limited(4*time.Minute)), instance("long", limited(1000*time.Hour)))
+		r.applyPlan(instance("web", limited(10*time.Minute)), instance("over", limited(4*time.Minute)), instance("long", limited(1000*time.Hour)))
 		r.after(time.Minute)
 		r.want("over", workload.StatePending, "no master has acknowledged this node for 4m")
 		r.want("web", workload.StateRunning, "")
@@ -176,8 +176,8 @@ func TestStopAfterOverAReboot(t *testing.T) {
 	})
 }
 
-// TestRealClock rings, and a time that has passed rings at once.
-func TestRealClock(t *testing.T) {
+// TestRealClockFiresAlarms: an alarm in the past fires immediately.
+func TestRealClockFiresAlarms(t *testing.T) {
 	t.Parallel()
 	alarm, err := bootClock{}.Alarm()
 	if err != nil {
@@ -240,7 +240,7 @@ func TestFencerIsUpdatedBeforeStart(t *testing.T) {
 		r.opts.Guard = g
 		r.start()
 		i := instance("motor", exclusive, func(i *workload.Instance) { i.Spec.StopSignal = "INT" })
-		r.obey(i, instance("web"))
+		r.applyPlan(i, instance("web"))
 		r.ack(time.Hour)
 		r.after(time.Second)
 		r.want("motor", workload.StatePending, "exclusive: no such program")
@@ -269,7 +269,7 @@ func TestFencerIsUpdatedBeforeStart(t *testing.T) {
 		if last := g.last(); len(last.Targets) != 0 {
 			t.Errorf("without a plan: %+v", last)
 		}
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(time.Second)
 		if last := g.last(); len(last.Targets) != 1 {
 			t.Errorf("the container that is there is not guarded: %+v", last)
@@ -277,11 +277,10 @@ func TestFencerIsUpdatedBeforeStart(t *testing.T) {
 	})
 }
 
-// TestEndDuringStart: an exclusive container that is just being started does not
-// outlive the daemon.
-func TestEndDuringStart(t *testing.T) {
+// TestShutdownStopsAStartingExclusive: an exclusive container that is just being started does not outlive the daemon.
+func TestShutdownStopsAStartingExclusive(t *testing.T) {
 	run(t, func(r *rig) {
-		r.obey(instance("motor", exclusive))
+		r.applyPlan(instance("motor", exclusive))
 		r.engine.stubborn = true
 		r.ack(30 * time.Second)
 		for r.status("motor").State != workload.StateStarting || r.count("create") == 0 {
@@ -295,9 +294,9 @@ func TestEndDuringStart(t *testing.T) {
 	})
 }
 
-// TestDoneIsDone: a job that has ended does not run again because it was kept from
-// running for a while; one that failed does when it was stopped and may go on.
-func TestDoneIsDone(t *testing.T) {
+// TestCompletedJobDoesNotRunAgain: a job that has ended does not run again because it was kept from running for a
+// while; one that failed does when it was stopped and may go on.
+func TestCompletedJobDoesNotRunAgain(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["seed"] = life{runs: time.Second}
 		r.engine.lives["check"] = life{runs: time.Second, code: 3}
@@ -305,14 +304,14 @@ func TestDoneIsDone(t *testing.T) {
 		seed, check, web := instance("seed", job, exclusive), instance("check", job, exclusive), instance("web", needs("seed", workload.ConditionCompleted))
 		motor := instance("motor", job, exclusive) // it runs for ever
 		plan := []workload.Instance{seed, check, web, motor}
-		r.obey(plan...)
+		r.applyPlan(plan...)
 		r.ack(30 * time.Second)
 		r.after(time.Hour) // the lease is over
 		r.ack(30 * time.Second)
 		r.after(time.Minute)
 		r.stop()
 		r.start()
-		r.obey(plan...)
+		r.applyPlan(plan...)
 		r.after(time.Minute)
 		r.ack(30 * time.Second)
 		r.after(10 * time.Second)
@@ -324,14 +323,14 @@ func TestDoneIsDone(t *testing.T) {
 			t.Errorf("%d starts", n)
 		}
 		seed.Stopped, check.Stopped, motor.Stopped = true, true, true
-		r.obey(seed, check, web, motor)
+		r.applyPlan(seed, check, web, motor)
 		r.after(time.Minute)
 		r.stop()
 		r.start()
-		r.obey(seed, check, web, motor)
+		r.applyPlan(seed, check, web, motor)
 		r.after(time.Second)
 		r.ack(30 * time.Second)
-		r.obey(plan...)
+		r.applyPlan(plan...)
 		r.after(10 * time.Second)
 		if a, b := r.count("start "+seed.ID), r.count("start "+check.ID); a != 1 || b != 2 {
 			t.Errorf("after it was stopped: %d and %d starts", a, b)
@@ -345,14 +344,14 @@ func TestDoneIsDone(t *testing.T) {
 func TestUnfinishedInstanceResumes(t *testing.T) {
 	run(t, func(r *rig) {
 		motor := instance("motor", policy(workload.RestartNo, 0), exclusive)
-		r.obey(motor)
+		r.applyPlan(motor)
 		r.ack(30 * time.Second)
 		r.after(time.Second)
 		for range 2 {
 			r.stop()
 			r.engine.edit(func() { r.engine.down = podman.ErrDown })
 			r.start()
-			r.obey(motor)
+			r.applyPlan(motor)
 			r.after(time.Second)
 			r.engine.edit(func() {
 				r.engine.down = nil

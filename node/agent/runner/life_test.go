@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestJudgement(t *testing.T) {
+func TestVerdictFollowsRestartPolicy(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		policy   workload.RestartPolicy
@@ -41,7 +41,7 @@ func TestJudgement(t *testing.T) {
 func TestCrashLoopBacksOff(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["web"] = life{runs: 2 * time.Second, code: 3, says: append(make([]string, 20), strings.Repeat("é", 300), "no database")}
-		r.obey(instance("web"))
+		r.applyPlan(instance("web"))
 		r.after(2500 * time.Millisecond)
 		s := r.want("web", workload.StateBackOff, "exited with code 3 after 2s; attempt 2 in ")
 		if s.ExitCode != 3 || s.Failures != 1 || s.Restarts != 0 || len(s.Log) != workload.MaxFailureLog || s.Log[9] != "no database" || len(s.Log[8]) > workload.MaxFailureLine {
@@ -66,7 +66,7 @@ var shortPause = regexp.MustCompile(`attempt 2 in (\d{1,3}ms|1s|1\.\d+s)$`)
 func TestSteadyRunResetsBackoff(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["web"] = life{runs: time.Second, code: 1}
-		r.obey(instance("web"))
+		r.applyPlan(instance("web"))
 		r.after(time.Minute)
 		r.engine.edit(func() { r.engine.lives["web"] = life{runs: steadyTime + 5*time.Second, code: 1} })
 		r.after(2 * time.Minute)
@@ -82,7 +82,7 @@ func TestRestartsAtOnce(t *testing.T) {
 		for _, id := range []string{"web", "slow"} {
 			r.engine.lives[id] = life{runs: steadyTime + 5*time.Second, code: 1}
 		}
-		r.obey(instance("web"), instance("slow", func(i *workload.Instance) { i.Spec.Restart.Delay = topology.Duration(5 * time.Second) }))
+		r.applyPlan(instance("web"), instance("slow", func(i *workload.Instance) { i.Spec.Restart.Delay = topology.Duration(5 * time.Second) }))
 		r.after(steadyTime + 6*time.Second)
 		if s := r.want("web", workload.StateRunning, ""); s.Restarts != 1 {
 			t.Errorf("web = %+v, want 1 restart", s)
@@ -109,7 +109,7 @@ func TestExitFollowsRestartPolicy(t *testing.T) {
 			run(t, func(r *rig) {
 				r.engine.lives["job"] = life{runs: time.Second, code: c.code}
 				i := instance("job", c.change)
-				r.obey(i)
+				r.applyPlan(i)
 				r.after(time.Hour)
 				r.want("job", c.state, c.reason)
 				if n := r.count("start"); n != c.starts {
@@ -118,7 +118,7 @@ func TestExitFollowsRestartPolicy(t *testing.T) {
 				if n := r.count("logs"); (n == 0) != (c.code == 0) {
 					t.Errorf("its last lines were read %d times, which only a failure needs", n)
 				}
-				r.obey(i) // the same file once more
+				r.applyPlan(i) // the same file once more
 				r.after(time.Minute)
 				if n := r.count("start"); n != c.starts || r.count("create") != 1 {
 					t.Errorf("after the same plan: %d starts", n)
@@ -143,11 +143,11 @@ func testReboot(t *testing.T, state podman.State) {
 		web := instance("web", needs("init", workload.ConditionCompleted))
 		db := instance("db", policy(workload.RestartOnFailure, 0))
 		job := instance("job", policy(workload.RestartNo, 0))
-		r.obey(init, web, db, job)
+		r.applyPlan(init, web, db, job)
 		r.after(5 * time.Second)
 		r.engine.edit(func() { r.engine.find(db.ID).FinishedAt = time.Now().Add(time.Hour) })
 		r.powerCut(state)
-		r.obey(init, web, db, job)
+		r.applyPlan(init, web, db, job)
 		r.after(time.Second)
 		r.want("job", workload.StateFailed, "interrupted when the node went down")
 		r.want("web", workload.StateRunning, "")
@@ -164,7 +164,7 @@ func testReboot(t *testing.T, state podman.State) {
 	})
 }
 
-func TestDependencies(t *testing.T) {
+func TestInstancesWaitForTheirDependencies(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["seed"] = life{runs: 3 * time.Second}
 		plan := []workload.Instance{
@@ -172,7 +172,7 @@ func TestDependencies(t *testing.T) {
 			instance("web", needs("seed", workload.ConditionCompleted), needs("elsewhere", workload.ConditionStarted)),
 			instance("proxy", needs("web", workload.ConditionStarted)),
 		}
-		r.obey(plan...)
+		r.applyPlan(plan...)
 		r.after(200 * time.Millisecond)
 		r.want("seed", workload.StatePending, "waiting for db to be healthy")
 		r.want("web", workload.StatePending, "waiting for seed to complete")
@@ -183,7 +183,7 @@ func TestDependencies(t *testing.T) {
 		if got := strings.Join(r.order("start"), ", "); got != "start db, start seed, start web, start proxy" {
 			t.Error(got)
 		}
-		r.obey()
+		r.applyPlan()
 		r.after(time.Minute)
 		if got := strings.Join(r.order("stop"), ", "); got != "stop proxy, stop web, stop db" {
 			t.Error(got)
@@ -191,21 +191,21 @@ func TestDependencies(t *testing.T) {
 	})
 }
 
-// TestDependencyIsDown: neither a replacement nor a restart waits for a local dependency.
-func TestDependencyIsDown(t *testing.T) {
+// TestRestartDoesNotWaitForDependency: neither a replacement nor a restart waits for a local dependency.
+func TestRestartDoesNotWaitForDependency(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["web"] = life{runs: time.Minute, code: 1}
 		db, web := instance("db"), instance("web", needs("db", workload.ConditionStarted))
 		db.Hold = "waits for disk on kitchen to start"
-		r.obey(db, web)
+		r.applyPlan(db, web)
 		r.after(time.Second)
 		r.want("web", workload.StatePending, "waiting for db to start")
 		web.NoWait = true
-		r.obey(db, web)
+		r.applyPlan(db, web)
 		r.after(time.Second)
 		r.want("web", workload.StateRunning, "")
 		web.NoWait = false
-		r.obey(db, web)
+		r.applyPlan(db, web)
 		r.after(90 * time.Second)
 		r.want("web", workload.StateRunning, "")
 		if got := strings.Join(r.order("start"), ", "); got != "start web, start web" {
@@ -223,7 +223,7 @@ func TestBackOffEndsWhenDependencyReturns(t *testing.T) {
 			starts  int
 		}{{nil, 1}, {[]string{"db"}, 1}, {[]string{"cache", "db"}, 1}, {[]string{"cache"}, 2}, {[]string{"cache"}, 2}, {nil, 3}} {
 			web.Missing = c.missing
-			r.obey(web)
+			r.applyPlan(web)
 			r.after(5 * time.Second)
 			if got := len(r.order("start")); got != c.starts {
 				t.Fatalf("%d starts while %v are missing, want %d", got, c.missing, c.starts)
@@ -236,12 +236,12 @@ func TestBackOffEndsWhenDependencyReturns(t *testing.T) {
 func TestDependencyCycleDoesNotBlockStop(t *testing.T) {
 	run(t, func(r *rig) {
 		a, b := instance("a", needs("b", workload.ConditionStarted)), instance("b")
-		r.obey(a, b)
+		r.applyPlan(a, b)
 		r.after(time.Second)
 		b.DependsOn = []workload.Dependency{{Service: "a"}}
-		r.obey(a, b)
+		r.applyPlan(a, b)
 		r.after(time.Second)
-		r.obey()
+		r.applyPlan()
 		r.after(time.Minute)
 		if got := r.sight(); len(got) != 0 {
 			t.Errorf("containers = %v, want none", got)
@@ -252,7 +252,7 @@ func TestDependencyCycleDoesNotBlockStop(t *testing.T) {
 func TestFailedOptionalDependencyIsSkipped(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["seed"] = life{runs: time.Second, code: 1}
-		r.obey(instance("seed", policy(workload.RestartNo, 0)), instance("web", func(i *workload.Instance) {
+		r.applyPlan(instance("seed", policy(workload.RestartNo, 0)), instance("web", func(i *workload.Instance) {
 			i.DependsOn = []workload.Dependency{{Service: "seed", Condition: workload.ConditionCompleted, Optional: true}}
 		}))
 		r.after(5 * time.Second)
@@ -275,7 +275,7 @@ func TestOptionalHealthy(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
 				r.engine.lives["cache"] = c.life
-				r.obey(c.cache, instance("web", func(i *workload.Instance) {
+				r.applyPlan(c.cache, instance("web", func(i *workload.Instance) {
 					i.DependsOn = []workload.Dependency{{Service: "cache", Condition: workload.ConditionHealthy, Optional: true}}
 				}))
 				r.after(30 * time.Second)
@@ -293,12 +293,12 @@ func TestHoldBlocksOnlyCreation(t *testing.T) {
 		i := instance("web")
 		held := i
 		held.Hold = "waiting for db on kitchen to be healthy"
-		r.obey(held)
+		r.applyPlan(held)
 		r.after(time.Minute)
 		r.want("web", workload.StatePending, held.Hold)
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(time.Second)
-		r.obey(held)
+		r.applyPlan(held)
 		r.after(time.Minute)
 		r.want("web", workload.StateRunning, "")
 	})
@@ -308,19 +308,19 @@ func TestHoldBlocksOnlyCreation(t *testing.T) {
 func TestStoppedContainersAreKept(t *testing.T) {
 	run(t, func(r *rig) {
 		plan := []workload.Instance{instance("db"), instance("web", needs("db", workload.ConditionStarted))}
-		r.obey(plan...)
+		r.applyPlan(plan...)
 		r.after(time.Second)
 		stopped := []workload.Instance{plan[0], plan[1]}
 		for i := range stopped {
 			stopped[i].Stopped = true
 		}
-		r.obey(stopped...)
+		r.applyPlan(stopped...)
 		r.after(time.Minute)
 		r.want("web", workload.StateStopped, "stopped by the node's plan")
 		if got := strings.Join(r.order("stop"), ", "); got != "stop web, stop db" {
 			t.Error(got)
 		}
-		r.obey(plan...)
+		r.applyPlan(plan...)
 		r.after(5 * time.Second)
 		if s := r.want("web", workload.StateRunning, ""); s.Failures+s.Restarts != 0 || r.count("create") != 2 {
 			t.Errorf("web = %+v after %d creations, want no failures or restarts, and 2 creations", s, r.count("create"))
@@ -330,7 +330,7 @@ func TestStoppedContainersAreKept(t *testing.T) {
 			r.engine.changed()
 		})
 		r.after(time.Second)
-		r.obey(stopped...)
+		r.applyPlan(stopped...)
 		r.after(time.Minute)
 		r.want("db", workload.StateStopped, "stopped by the node's plan")
 		if got := r.count("stop " + plan[1].ID); got != 1 {
@@ -343,13 +343,13 @@ func TestStoppedContainersAreKept(t *testing.T) {
 func TestImageHealthCheckIsDefault(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web", func(i *workload.Instance) { i.Spec.Image = "checked" })
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(11 * time.Second)
 		r.want("web", workload.StateHealthy, "")
 		checks := r.count("check")
 		r.stop()
 		r.start()
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(time.Second) // what was known counts, and is made sure of at once
 		r.want("web", workload.StateHealthy, "")
 		if n := r.count("check"); n != checks+1 {
@@ -362,11 +362,11 @@ func TestImageHealthCheckIsDefault(t *testing.T) {
 // failure.
 func TestHealthIsDetectedEarly(t *testing.T) {
 	run(t, func(r *rig) {
-		r.obey(instance("web", health(time.Minute)))
+		r.applyPlan(instance("web", health(time.Minute)))
 		r.after(1500 * time.Millisecond)
 		r.want("web", workload.StateHealthy, "")
 		r.engine.edit(func() { r.engine.lives["slow"] = life{unhealthy: true} })
-		r.obey(instance("slow", health(time.Minute)))
+		r.applyPlan(instance("slow", health(time.Minute)))
 		r.after(50 * time.Second)
 		r.want("slow", workload.StateRunning, "")
 		if n := r.count("check shop-slow"); n != 6 {
@@ -382,7 +382,7 @@ func TestHealthIsDetectedEarly(t *testing.T) {
 func TestPolicyNoIsNotRestarted(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["web"] = life{unhealthy: true}
-		r.obey(instance("web", health(5*time.Second), policy(workload.RestartNo, 0)))
+		r.applyPlan(instance("web", health(5*time.Second), policy(workload.RestartNo, 0)))
 		r.after(5 * time.Minute)
 		r.want("web", workload.StateUnhealthy, "its health check failed")
 		if r.count("start") != 1 {
@@ -394,7 +394,7 @@ func TestPolicyNoIsNotRestarted(t *testing.T) {
 func TestStartPeriodIgnoresFailures(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["web"] = life{unhealthy: true}
-		r.obey(instance("web", health(5*time.Second), func(i *workload.Instance) { i.Spec.Health.StartPeriod = topology.Duration(time.Minute) }))
+		r.applyPlan(instance("web", health(5*time.Second), func(i *workload.Instance) { i.Spec.Health.StartPeriod = topology.Duration(time.Minute) }))
 		r.after(55 * time.Second)
 		r.want("web", workload.StateRunning, "")
 		r.engine.edit(func() { r.engine.lives["web"] = life{} })
@@ -403,10 +403,10 @@ func TestStartPeriodIgnoresFailures(t *testing.T) {
 	})
 }
 
-// TestHangingCheck is one failure each time, and does not hold up a stop.
-func TestHangingCheck(t *testing.T) {
+// TestHungCheckFailsAndDoesNotBlockStop: each hung check counts as one failure.
+func TestHungCheckFailsAndDoesNotBlockStop(t *testing.T) {
 	run(t, func(r *rig) {
-		r.obey(instance("web", health(5*time.Second), func(i *workload.Instance) { i.Spec.Health.Timeout = topology.Duration(3 * time.Second) }))
+		r.applyPlan(instance("web", health(5*time.Second), func(i *workload.Instance) { i.Spec.Health.Timeout = topology.Duration(3 * time.Second) }))
 		r.after(6 * time.Second)
 		r.want("web", workload.StateHealthy, "")
 		r.engine.edit(func() { r.engine.lives["web"] = life{hangs: true} })
@@ -417,7 +417,7 @@ func TestHangingCheck(t *testing.T) {
 			t.Errorf("web = %+v, want 1 failure", s)
 		}
 		r.after(8 * time.Second)
-		r.obey()
+		r.applyPlan()
 		r.after(time.Second)
 		if len(r.sight()) != 0 {
 			t.Error(r.sight())
@@ -425,9 +425,9 @@ func TestHangingCheck(t *testing.T) {
 	})
 }
 
-// TestUnreadableContainer: one that Podman can neither start nor inspect, as after a
-// power cut, is removed where it is not wanted any more and recreated where it is.
-func TestUnreadableContainer(t *testing.T) {
+// TestUnreadableContainerIsReplacedOrRemoved: one that Podman can neither start nor inspect, as after a power cut, is
+// removed where it is not wanted any more and recreated where it is.
+func TestUnreadableContainerIsReplacedOrRemoved(t *testing.T) {
 	t.Parallel()
 	for _, wanted := range []bool{true, false} {
 		t.Run(fmt.Sprint("wanted ", wanted), func(t *testing.T) {
@@ -441,10 +441,10 @@ func TestUnreadableContainer(t *testing.T) {
 					r.engine.fails["inspect "+b.ID] = fmt.Errorf("%w: getting graph driver info", podman.ErrRejected)
 					r.engine.changed()
 				})
-				r.obey(i)
+				r.applyPlan(i)
 				r.after(500 * time.Millisecond)
 				if !wanted {
-					r.obey()
+					r.applyPlan()
 				}
 				r.engine.edit(func() { delete(r.engine.fails, "start "+i.ID) })
 				r.after(20 * time.Second)

@@ -13,7 +13,7 @@ import (
 func TestLocalStopLastsUntilUndone(t *testing.T) {
 	run(t, func(r *rig) {
 		db, web := instance("db"), instance("web", needs("db", workload.ConditionStarted))
-		r.obey(db, web)
+		r.applyPlan(db, web)
 		r.after(5 * time.Second)
 		r.Suspend([]string{db.ID, web.ID})
 		r.after(5 * time.Second)
@@ -24,7 +24,7 @@ func TestLocalStopLastsUntilUndone(t *testing.T) {
 		if got := r.order("stop"); !slices.Equal(got, []string{"stop web", "stop db"}) {
 			t.Error(got)
 		}
-		r.obey(db, web) // another plan changes nothing
+		r.applyPlan(db, web) // another plan changes nothing
 		r.after(time.Minute)
 		r.want("web", workload.StateStopped, workload.StoppedLocally)
 		r.Restart([]string{web.ID})
@@ -51,7 +51,7 @@ func TestRestartedLocally(t *testing.T) {
 		r.engine.lives["once"] = life{runs: time.Second, code: 1}
 		web, broken, halted := instance("web"), instance("broken"), instance("halted", func(i *workload.Instance) { i.Stopped = true })
 		once := instance("once", func(i *workload.Instance) { i.Spec.Restart.Policy = workload.RestartNo })
-		r.obey(web, broken, halted, once)
+		r.applyPlan(web, broken, halted, once)
 		r.after(3 * time.Minute)
 		r.want("once", workload.StateFailed, "(restart policy: no)")
 		before := r.status("web")

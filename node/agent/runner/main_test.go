@@ -149,8 +149,8 @@ func (e *engine) edit(f func()) {
 	f()
 }
 
-// obey gives the node its plan.
-func (r *rig) obey(instances ...workload.Instance) { r.Apply(instances, false) }
+// applyPlan gives the node its plan.
+func (r *rig) applyPlan(instances ...workload.Instance) { r.Apply(instances, false) }
 
 // after lets time pass.
 func (r *rig) after(d time.Duration) {

@@ -30,10 +30,10 @@ func TestSharedNetworkFollowsLatestRun(t *testing.T) {
 				}
 			})
 		}
-		r.obey(client)
+		r.applyPlan(client)
 		r.after(time.Minute)
 		r.want("client", workload.StatePending, "waiting for vpn to start (shared network)")
-		r.obey(client, vpn)
+		r.applyPlan(client, vpn)
 		joined("at first", vpn)
 		r.engine.edit(func() {
 			b := r.engine.find(vpn.ID)
@@ -42,15 +42,15 @@ func TestSharedNetworkFollowsLatestRun(t *testing.T) {
 		})
 		joined("after its end", vpn)
 		r.powerCut(podman.StateExited)
-		r.obey(client, vpn)
+		r.applyPlan(client, vpn)
 		joined("after a power cut", vpn)
 		newer := instance("vpn", env("A", "b"))
-		r.obey(client, newer)
+		r.applyPlan(client, newer)
 		joined("after an update", newer)
 		if n := r.count("create " + client.ID); n != 2 {
 			t.Errorf("%d containers were made for the client, want one for each of the other's", n)
 		}
-		r.obey()
+		r.applyPlan()
 		r.after(time.Minute)
 		if left := r.sight(); len(left) > 0 {
 			t.Errorf("left are %q", left)
@@ -81,9 +81,9 @@ func TestRoutesAreSetAndRestored(t *testing.T) {
 			}
 			r.engine.edit(func() { r.engine.calls = nil })
 		}
-		r.obey(hub)
+		r.applyPlan(hub)
 		want("init hub, route hub, start hub")
-		r.obey(hub, instance("db", on(cluster)))
+		r.applyPlan(hub, instance("db", on(cluster)))
 		want("start db")
 		r.NetworksChanged()
 		want("route hub")
@@ -102,9 +102,9 @@ func TestMovesToAnotherAppsNetwork(t *testing.T) {
 	}
 	run(t, func(r *rig) {
 		db, tool := on(instance("db", func(i *workload.Instance) { i.App = "iot" }), "one", "10.210.8.34"), instance("tool")
-		r.obey(db, on(tool, "two", "10.210.8.66"))
+		r.applyPlan(db, on(tool, "two", "10.210.8.66"))
 		r.after(time.Minute)
-		r.obey(db, on(tool, "one", "10.210.8.35"))
+		r.applyPlan(db, on(tool, "one", "10.210.8.35"))
 		r.after(time.Minute)
 		if db, tool := r.count("create "+db.ID), r.count("create "+tool.ID); db != 1 || tool != 2 {
 			t.Errorf("db was created %d times, tool %d times", db, tool)

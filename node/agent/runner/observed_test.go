@@ -13,11 +13,11 @@ import (
 func TestStaleSnapshotDoesNotUndoExit(t *testing.T) {
 	run(t, func(r *rig) {
 		web := instance("web", health(5*time.Second))
-		r.obey(web)
+		r.applyPlan(web)
 		r.after(10 * time.Second)
 		r.stop()
 		r.start()
-		r.obey(web)
+		r.applyPlan(web)
 		r.after(time.Second)
 		r.want("web", workload.StateHealthy, "")
 		var old podman.Snapshot
@@ -43,19 +43,19 @@ func TestStaleSnapshotDoesNotUndoExit(t *testing.T) {
 	})
 }
 
-// TestWantedAgain: Podman's picture still has the container that was removed a moment
-// ago when the instance is wanted again, as after a rollback.
-func TestWantedAgain(t *testing.T) {
+// TestReplannedInstanceIgnoresStaleSnapshot: Podman's snapshot still lists the container that was just removed when the
+// instance is planned again, as after a rollback.
+func TestReplannedInstanceIgnoresStaleSnapshot(t *testing.T) {
 	run(t, func(r *rig) {
-		r.obey(instance("web"))
+		r.applyPlan(instance("web"))
 		r.after(time.Second)
-		r.obey()
+		r.applyPlan()
 		for len(r.Statuses()) > 0 {
 			if r.after(time.Millisecond); time.Since(r.from) > 2*time.Hour {
 				t.Fatal("the instance does not go")
 			}
 		}
-		r.obey(instance("web"))
+		r.applyPlan(instance("web"))
 		r.after(500 * time.Millisecond)
 		r.want("web", workload.StateRunning, "")
 		if s := r.status("web"); s.Failures != 0 {
@@ -64,12 +64,12 @@ func TestWantedAgain(t *testing.T) {
 	})
 }
 
-// TestPictureDuringAnErrand: what it shows is no reason to ask for a container that the operation itself
-// looks at in the end.
-func TestPictureDuringAnErrand(t *testing.T) {
+// TestSnapshotDuringAnOperation: what it shows is no reason to ask for a container that the operation itself looks at
+// in the end.
+func TestSnapshotDuringAnOperation(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.edit(func() { r.engine.late = time.Millisecond })
-		r.obey(instance("web"))
+		r.applyPlan(instance("web"))
 		r.after(time.Second)
 		r.want("web", workload.StateRunning, "")
 		if n := r.count("inspect"); n != 2 {

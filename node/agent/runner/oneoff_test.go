@@ -37,7 +37,7 @@ func TestOneOff(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		db := instance("db")
-		r.obey(db)
+		r.applyPlan(db)
 		r.after(time.Minute)
 		c, done := r.runOnce(ctx, "db")
 		if got := r.engine.named(c.Name).spec.NetworkMode; got != podman.NetworkOf+r.status("db").Container || len(r.Statuses()) != 1 {
@@ -46,7 +46,7 @@ func TestOneOff(t *testing.T) {
 
 		stopped := db
 		stopped.Stopped = true
-		r.obey(stopped)
+		r.applyPlan(stopped)
 		r.after(time.Minute)
 		if err := <-done; !strings.Contains(fmt.Sprint(err), "being stopped") || !r.status("db").Halted {
 			t.Errorf("after a stop: %v, %+v", err, r.status("db"))
@@ -62,7 +62,7 @@ func TestOneOff(t *testing.T) {
 		if _, done = r.runOnce(ctx, "db"); !strings.Contains(fmt.Sprint(<-done), "only one") {
 			t.Error("two commands have the same address")
 		}
-		r.obey(db)
+		r.applyPlan(db)
 		r.after(time.Minute)
 		r.want("db", workload.StateStopped, "one-off command")
 		cancel()

@@ -14,7 +14,7 @@ import (
 func TestSlowStartBecomesHealthyWithoutRestart(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["db"] = life{unhealthy: true}
-		r.obey(instance("db", health(5*time.Second)))
+		r.applyPlan(instance("db", health(5*time.Second)))
 		r.after(10 * time.Minute)
 		r.want("db", workload.StateUnhealthy, "failed 3 times")
 		r.engine.edit(func() { r.engine.lives["db"] = life{} })
@@ -54,7 +54,7 @@ func TestColdStartWaitsForAnotherNodeForALimitedTime(t *testing.T) {
 		r.want("web", workload.StateRunning, "") // the masters have ordered the first start
 
 		r.powerCut(podman.StateExited)
-		r.obey(web)
+		r.applyPlan(web)
 		r.after(workload.DependencyTimeout - time.Second)
 		r.want("web", workload.StatePending, "for db on another node")
 		r.after(2 * time.Second)
@@ -75,9 +75,9 @@ func TestColdStartWaitsForAnotherNodeForALimitedTime(t *testing.T) {
 func TestReplacedDependencyServesUntilItsDependentHasStopped(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["web"] = life{slow: 5 * time.Second}
-		r.obey(instance("db", health(time.Second)), instance("web", needs("db", workload.ConditionHealthy)))
+		r.applyPlan(instance("db", health(time.Second)), instance("web", needs("db", workload.ConditionHealthy)))
 		r.after(time.Minute)
-		r.obey()
+		r.applyPlan()
 		r.after(2 * time.Second)
 		r.want("db", workload.StateHealthy, "waiting for dependent")
 	})
@@ -93,7 +93,7 @@ func TestPausedContainerIsUnhealthy(t *testing.T) {
 			})
 			r.after(time.Minute)
 		}
-		r.obey(web)
+		r.applyPlan(web)
 		r.after(time.Minute)
 		enter(podman.StatePaused)
 		r.want("web", workload.StateUnhealthy, "podman unpause "+web.ID)
@@ -110,7 +110,7 @@ func TestNewAddressEndsTheBackoff(t *testing.T) {
 			i.Spec.Restart.Delay = topology.Duration(time.Hour)
 		})
 		r.engine.edit(func() { r.engine.fails["start "+web.ID] = podman.ErrNoAddress })
-		r.obey(web)
+		r.applyPlan(web)
 		r.after(time.Minute)
 		r.engine.edit(func() { r.engine.fails["start "+web.ID] = nil })
 		r.SetAddresses(map[netip.Addr]bool{netip.MustParseAddr("10.88.0.1"): true})
@@ -144,7 +144,7 @@ func TestPostStartTimesOut(t *testing.T) {
 		web := instance("web", policy(workload.RestartNo, 0))
 		web.Spec.PostStart = []workload.Hook{{Command: []string{"warm"}, Timeout: topology.Duration(time.Minute)}}
 		r.engine.lives["warm"] = life{runs: time.Hour}
-		r.obey(web)
+		r.applyPlan(web)
 		r.after(65 * time.Second)
 		r.want("web", workload.StateFailed, "post_start hook 1 timed out")
 	})

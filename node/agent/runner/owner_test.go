@@ -8,8 +8,9 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// TestOfAnotherApp: db-data of app shop and data of app shop-db have one name on a board, also after shop-db is removed.
-func TestOfAnotherApp(t *testing.T) {
+// TestNameOfAnotherAppIsNotReused: db-data of app shop and data of app shop-db have one name on a board, also after
+// shop-db is removed.
+func TestNameOfAnotherAppIsNotReused(t *testing.T) {
 	const name = "piccolo-shop-db-data"
 	volume := func(v workload.Volume) func(*workload.Instance) {
 		return func(i *workload.Instance) {
@@ -22,7 +23,7 @@ func TestOfAnotherApp(t *testing.T) {
 			r.engine.volumes[name], r.engine.networks[name] = podman.Volume{Name: name, Labels: theirs}, podman.Network{Name: name, Labels: theirs}
 		})
 		named, plain := instance("named", volume(workload.Volume{Name: name})), instance("plain")
-		r.obey(named, plain, instance("mounts", volume(workload.Volume{})), instance("joins", func(i *workload.Instance) {
+		r.applyPlan(named, plain, instance("mounts", volume(workload.Volume{})), instance("joins", func(i *workload.Instance) {
 			i.Networks, i.Spec.Networks = map[string]workload.Network{"db-data": {}}, []workload.NetworkUse{{Name: "db-data"}}
 		}))
 		r.after(time.Minute)

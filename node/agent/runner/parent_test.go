@@ -11,7 +11,7 @@ import (
 )
 
 // A network's parent is provided before the container is created, and again after a reboot.
-func TestParentInterface(t *testing.T) {
+func TestParentInterfaceIsProvidedFirst(t *testing.T) {
 	run(t, func(r *rig) {
 		var possible, exists atomic.Bool
 		r.stop()
@@ -26,7 +26,7 @@ func TestParentInterface(t *testing.T) {
 			i.Networks = map[string]workload.Network{"lan": {Driver: "macvlan", DriverOpts: map[string]string{"parent": "eth0.20"}}}
 			i.Spec.Networks = []workload.NetworkUse{{Name: "lan"}}
 		})
-		r.obey(web)
+		r.applyPlan(web)
 		r.after(time.Minute)
 		r.want("web", workload.StateBackOff, "cannot create VLAN eth0.20")
 		possible.Store(true)
@@ -35,7 +35,7 @@ func TestParentInterface(t *testing.T) {
 
 		exists.Store(false)
 		r.powerCut(podman.StateExited)
-		r.obey(web)
+		r.applyPlan(web)
 		r.after(time.Minute)
 		if r.want("web", workload.StateRunning, ""); !exists.Load() || r.count("create") != 1 {
 			t.Errorf("after a reboot: VLAN exists: %t, %d containers created", exists.Load(), r.count("create"))
@@ -46,7 +46,7 @@ func TestParentInterface(t *testing.T) {
 func TestRepeatedSuccessSuggestsNoRestart(t *testing.T) {
 	run(t, func(r *rig) {
 		r.behave("seed", life{runs: time.Second})
-		r.obey(instance("seed"))
+		r.applyPlan(instance("seed"))
 		for range 600 {
 			if r.after(100 * time.Millisecond); r.status("seed").State == workload.StateBackOff {
 				break

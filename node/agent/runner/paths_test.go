@@ -14,9 +14,9 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// TestDiskNotMounted: an instance whose disk is not there waits and says for which, with a
-// container and without one; none is made in its place.
-func TestDiskNotMounted(t *testing.T) {
+// TestInstanceWaitsForItsDisk: an instance whose disk is not there waits and says for which, with a container and
+// without one; none is made in its place.
+func TestInstanceWaitsForItsDisk(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "usb")
 	write := func(name, text string) {
@@ -41,7 +41,7 @@ func TestDiskNotMounted(t *testing.T) {
 		db := instance("db", func(i *workload.Instance) {
 			i.Spec.Mounts = []workload.Mount{{Type: workload.MountBind, Source: disk, Target: "/data", CreatePath: true}}
 		})
-		r.obey(db)
+		r.applyPlan(db)
 		r.after(time.Minute)
 		r.want("db", workload.StatePending, disk+" is not mounted")
 
@@ -52,7 +52,7 @@ func TestDiskNotMounted(t *testing.T) {
 
 		mount(false)
 		r.powerCut(podman.StateExited)
-		r.obey(db)
+		r.applyPlan(db)
 		r.after(time.Minute)
 		if s := r.want("db", workload.StatePending, disk+" is not mounted"); s.Failures != 0 {
 			t.Errorf("waiting for a disk counts as %d failures", s.Failures)
@@ -66,7 +66,7 @@ func TestDiskNotMounted(t *testing.T) {
 		}
 
 		mount(false)
-		r.obey(instance("db", func(i *workload.Instance) { i.Spec.Mounts, i.Spec.Env = db.Spec.Mounts, map[string]string{"V": "2"} }))
+		r.applyPlan(instance("db", func(i *workload.Instance) { i.Spec.Mounts, i.Spec.Env = db.Spec.Mounts, map[string]string{"V": "2"} }))
 		r.after(time.Minute)
 		want := "kept until its replacement can start: " + disk + " is not mounted"
 		if !slices.ContainsFunc(r.Statuses(), func(s workload.InstanceStatus) bool { return s.ID == db.ID && s.Reason == want }) {
@@ -75,9 +75,9 @@ func TestDiskNotMounted(t *testing.T) {
 	})
 }
 
-// TestVolumesByHand: a volume that the user creates or removes with podman is reported, because a service is placed
-// on the node that has its volume.
-func TestVolumesByHand(t *testing.T) {
+// TestManualVolumeChangesAreReported: a volume that the user creates or removes with podman is reported, because a
+// service is placed on the node that has its volume.
+func TestManualVolumeChangesAreReported(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	r := newRig(t)

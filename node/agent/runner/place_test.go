@@ -19,7 +19,7 @@ func TestDNSContainerFollowsNodeAddress(t *testing.T) {
 		})
 		r.engine.edit(func() { r.engine.remote["app"] = r.engine.images["app"] })
 		address("10.0.0.1")
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(time.Hour)
 		if n := r.count("create"); n != 1 {
 			t.Errorf("%d containers at one address", n)
@@ -34,7 +34,7 @@ func TestDNSContainerFollowsNodeAddress(t *testing.T) {
 		reboot := func(without time.Duration, ip string) {
 			address("")
 			r.powerCut(podman.StateExited)
-			r.obey(i)
+			r.applyPlan(i)
 			r.after(without)
 			r.want("dns", workload.StateBackOff, "no address")
 			address(ip)

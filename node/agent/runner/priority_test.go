@@ -26,18 +26,18 @@ func TestPriorityOrder(t *testing.T) {
 			r.engine.edit(func() { r.engine.calls = nil })
 		}
 		a, b, c := instance("a", priority(workload.PriorityLow)), instance("b"), instance("c", priority(workload.PriorityHigh))
-		r.obey(a)
+		r.applyPlan(a)
 		want("start a")
 		displaced := a
 		displaced.Stopped, displaced.Displaced = true, true
-		r.obey(displaced, c)
+		r.applyPlan(displaced, c)
 		want("stop a, start c")
-		r.obey(a, c)
+		r.applyPlan(a, c)
 		want("start a")
-		r.obey(a, b, c)
+		r.applyPlan(a, b, c)
 		want("start b")
 		r.powerCut(podman.StateExited)
-		r.obey(a, b, c)
+		r.applyPlan(a, b, c)
 		want("start c, start b, start a")
 	})
 }
@@ -46,14 +46,14 @@ func TestPriorityOrder(t *testing.T) {
 func TestEgressFailsClosed(t *testing.T) {
 	run(t, func(r *rig) {
 		plc := instance("plc", func(i *workload.Instance) { i.Spec.Egress = []string{} })
-		r.obey(plc)
+		r.applyPlan(plc)
 		r.after(time.Minute)
 		if got := strings.Join(r.order("init", "route", "start"), ", "); got != "init plc, route plc, start plc" {
 			t.Errorf("calls are %q", got)
 		}
 		r.engine.edit(func() { r.engine.calls, r.engine.fails["route"] = nil, errors.New("nft: not found") })
 		r.powerCut(podman.StateExited)
-		r.obey(plc)
+		r.applyPlan(plc)
 		r.after(time.Minute)
 		r.want("plc", workload.StateBackOff, "cannot load its egress rules")
 		if got := r.order("start"); len(got) > 0 {

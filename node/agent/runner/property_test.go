@@ -98,7 +98,7 @@ func (c *chaos) step(n int) {
 		}
 		c.plan = next
 		c.note("plan %s", names(c.plan))
-		c.obey(c.plan...)
+		c.applyPlan(c.plan...)
 	case 2, 3: // a container dies, or is removed by hand
 		c.engine.edit(func() {
 			for _, b := range c.sorted() {
@@ -129,7 +129,7 @@ func (c *chaos) step(n int) {
 		c.stop()
 		c.start()
 		if c.plan != nil {
-			c.obey(c.plan...)
+			c.applyPlan(c.plan...)
 		}
 	}
 	c.after([]time.Duration{0, 3 * time.Millisecond, 12 * time.Millisecond, 40 * time.Millisecond, 300 * time.Millisecond, 20 * time.Second}[n>>4%6])
@@ -156,7 +156,7 @@ func (c *chaos) settle() string {
 	c.engine.edit(func() { c.engine.down = nil; c.engine.changed() })
 	if c.plan == nil {
 		c.plan = c.draw(0)
-		c.obey(c.plan...)
+		c.applyPlan(c.plan...)
 	}
 	c.after(20 * time.Minute) // longer than the longest pause
 	want := []string{}

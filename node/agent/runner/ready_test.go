@@ -22,11 +22,11 @@ func TestReadinessNeverRestarts(t *testing.T) {
 		restartDaemon := func() {
 			r.stop()
 			r.start()
-			r.obey(plan...)
+			r.applyPlan(plan...)
 			r.after(100 * time.Millisecond)
 		}
 		behave(life{unready: true}, 0)
-		r.obey(plan...)
+		r.applyPlan(plan...)
 		r.after(4 * time.Second)
 		if s := r.want("web", workload.StateRunning, ""); !s.Checked(nil) {
 			t.Error("it receives traffic before it is ready")

@@ -17,7 +17,7 @@ func TestFirstReasonStays(t *testing.T) {
 		i := instance("web")
 		refuse := func(err error) { r.engine.edit(func() { r.engine.fails["start "+i.ID] = err }) }
 		refuse(fmt.Errorf("%w: no /bin/nosuch", podman.ErrRejected))
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(500 * time.Millisecond)
 		r.want("web", workload.StateBackOff, "no /bin/nosuch; attempt 2 in ")
 		refuse(fmt.Errorf("%w: bind", podman.ErrPortInUse))
@@ -55,7 +55,7 @@ func TestReasonNamesMissingAddress(t *testing.T) {
 				refuse := func(err error) { r.engine.edit(func() { r.engine.fails["start "+i.ID] = err }) }
 				reason := "this node does not have the address " + address + "; try: change or remove it in `ports`"
 				refuse(fmt.Errorf("%w: cannot listen on the TCP port: listen %s: bind: cannot assign requested address", podman.ErrNoAddress, listen))
-				r.obey(i)
+				r.applyPlan(i)
 				r.after(500 * time.Millisecond)
 				r.want("web", workload.StateBackOff, reason)
 				refuse(fmt.Errorf("%w: listen tcp4 10.0.0.1:70: bind", podman.ErrPortInUse))
@@ -74,7 +74,7 @@ func TestReasonNamesMissingAddress(t *testing.T) {
 func TestUnhealthyStatusIncludesLog(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["web"] = life{unhealthy: true, says: []string{"no database"}, slow: 5 * time.Second}
-		r.obey(instance("web", health(2*time.Second)))
+		r.applyPlan(instance("web", health(2*time.Second)))
 		for r.status("web").State != workload.StateUnhealthy {
 			r.after(100 * time.Millisecond)
 		}
@@ -88,7 +88,7 @@ func TestFailureFields(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web")
 		r.engine.edit(func() { r.engine.fails["start "+i.ID] = fmt.Errorf("%w: hunter2 not found", podman.ErrNoCommand) })
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(500 * time.Millisecond)
 		if got := r.want("web", workload.StateBackOff, "hunter2").Why().WithoutOutput().Plain; !strings.HasSuffix(got, "no such command") {
 			t.Errorf("a viewer gets %q", got)

@@ -10,9 +10,9 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-func TestRecreate(t *testing.T) {
+func TestRecreateReplacesAContainerOnce(t *testing.T) {
 	run(t, func(r *rig) {
-		r.obey(instance("web"))
+		r.applyPlan(instance("web"))
 		r.after(time.Second)
 		old := r.want("web", workload.StateRunning, "").Container
 		r.Recreate(old, "its disk has returned")
@@ -33,7 +33,7 @@ func TestExitWhilePodmanIsDown(t *testing.T) {
 		r.opts.Exited = func(int) bool { return exited.Load() }
 		r.start()
 		web := instance("web")
-		r.obey(web)
+		r.applyPlan(web)
 		r.after(time.Minute)
 		r.engine.edit(func() { r.engine.down = podman.ErrRefused; r.engine.changed() })
 		r.after(time.Minute)
@@ -54,7 +54,7 @@ func TestOldCheckIsNotHealthy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
-				r.obey(instance("web", health(5*time.Second)))
+				r.applyPlan(instance("web", health(5*time.Second)))
 				r.after(time.Minute)
 				r.engine.edit(func() { fail(r.engine); r.engine.changed() })
 				r.after(6 * time.Second)
@@ -71,9 +71,9 @@ func TestOldCheckIsNotHealthy(t *testing.T) {
 	}
 }
 
-func TestImpaired(t *testing.T) {
+func TestImpairedInstanceIsUnhealthyWithoutRestart(t *testing.T) {
 	run(t, func(r *rig) {
-		r.obey(instance("web", health(5*time.Second)))
+		r.applyPlan(instance("web", health(5*time.Second)))
 		r.after(time.Minute)
 		before := r.want("web", workload.StateHealthy, "")
 		r.Impair("mounts", map[string]string{before.Container: "its disk was unmounted"})

@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestBrings(t *testing.T) {
+func TestPlannedInstanceIsCreatedAndStarted(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web", func(i *workload.Instance) {
 			i.Spec.Networks = []workload.NetworkUse{{Name: "front"}, {Name: "lan"}}
@@ -21,7 +21,7 @@ func TestBrings(t *testing.T) {
 			i.Spec.Mounts = []workload.Mount{{Type: workload.MountVolume, Source: "data", Target: "/data"}}
 		})
 		r.engine.networks["lan"] = podman.Network{Name: "lan"} // created by the user
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(time.Second)
 		s := r.want("web", workload.StateRunning, "")
 		if s.Container == "" || s.StartedAt == nil || s.Restarts != 0 || s.Image != "app" {
@@ -30,7 +30,7 @@ func TestBrings(t *testing.T) {
 		if got := r.Volumes(); !slices.Equal(got, []string{"piccolo-shop-data"}) {
 			t.Errorf("volumes %v", got)
 		}
-		r.obey()
+		r.applyPlan()
 		r.after(time.Second)
 		if got := r.sight(); len(got) != 0 || len(r.Statuses()) != 0 {
 			t.Errorf("containers = %v and statuses = %v, want none", got, r.Statuses())
@@ -52,7 +52,7 @@ func TestRemovedAppLeavesNoNetwork(t *testing.T) {
 			run(t, func(r *rig) {
 				r.engine.networks["lan"] = podman.Network{Name: "lan"} // created by the user
 				front := func(i *workload.Instance) { i.Spec.Networks = []workload.NetworkUse{{Name: "front"}} }
-				r.obey(instance("web", front))
+				r.applyPlan(instance("web", front))
 				r.after(time.Second)
 				r.stop()
 				if alone {
@@ -60,7 +60,7 @@ func TestRemovedAppLeavesNoNetwork(t *testing.T) {
 				}
 				r.start()
 				r.after(time.Second)
-				r.obey()
+				r.applyPlan()
 				r.after(time.Minute)
 				if _, stays := r.engine.networks["lan"]; !stays || len(r.engine.networks) != 1 || len(r.sight()) != 0 {
 					t.Errorf("left: %v, %v", r.engine.networks, r.sight())
@@ -70,9 +70,9 @@ func TestRemovedAppLeavesNoNetwork(t *testing.T) {
 	}
 }
 
-// TestAddressesGoOn: what was removed just now may still end while the next app is given its
-// addresses, or those of its network. That one waits, and fails at nothing.
-func TestAddressesGoOn(t *testing.T) {
+// TestNewAppWaitsForAddressesInUse: a removed app may still be stopping when the next one gets its addresses, or those
+// of its network. The new app waits without failing.
+func TestNewAppWaitsForAddressesInUse(t *testing.T) {
 	at := func(network, address string) func(*workload.Instance) {
 		return func(i *workload.Instance) {
 			i.Spec.StopGrace = topology.Duration(10 * time.Second)
@@ -90,10 +90,10 @@ func TestAddressesGoOn(t *testing.T) {
 				r.engine.networks["left"] = podman.Network{ // by another cluster
 					Name: "left", Subnets: []podman.Subnet{{Subnet: "10.9.8.0/24"}}, Labels: map[string]string{workload.LabelCluster: "other"},
 				}
-				r.obey(instance("web", at("first", "10.9.8.35")))
+				r.applyPlan(instance("web", at("first", "10.9.8.35")))
 				r.after(time.Second)
 				r.want("web", workload.StateRunning, "")
-				r.obey(instance("next", at(next.network, next.address)))
+				r.applyPlan(instance("next", at(next.network, next.address)))
 				r.after(time.Second)
 				r.want("next", workload.StatePending, "to release "+next.waits)
 				r.after(time.Minute)
@@ -114,7 +114,7 @@ func TestAddressesOfAnotherCluster(t *testing.T) {
 		r.engine.edit(func() {
 			r.engine.put(podman.Spec{Name: "old", Image: "app", Networks: []podman.NetworkUse{{Name: "left"}}, Labels: left.Labels}, podman.StateExited)
 		})
-		r.obey(instance("web", func(i *workload.Instance) {
+		r.applyPlan(instance("web", func(i *workload.Instance) {
 			i.Spec.Networks = []workload.NetworkUse{{Name: "net"}}
 			i.Networks = map[string]workload.Network{"net": {Name: "mine", Subnets: []string{"10.9.8.32/27"}}}
 		}))
@@ -135,7 +135,7 @@ func TestForeignContainersAreUntouched(t *testing.T) {
 			}
 		})
 		before := r.sight()
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(time.Minute)
 		if got := r.sight(); !slices.Equal(got, before) {
 			t.Errorf("%v, was %v", got, before)
@@ -147,7 +147,7 @@ func TestForeignContainersAreUntouched(t *testing.T) {
 // TestNothingChangesWithoutPlan: the plan may only be unreadable.
 func TestNothingChangesWithoutPlan(t *testing.T) {
 	run(t, func(r *rig) {
-		r.obey(instance("web"))
+		r.applyPlan(instance("web"))
 		r.after(time.Second)
 		r.stop()
 		r.start()
@@ -158,14 +158,13 @@ func TestNothingChangesWithoutPlan(t *testing.T) {
 	})
 }
 
-// TestStopFirst: the old one has gone before the new one starts.
-func TestStopFirst(t *testing.T) {
+func TestOldInstanceStopsBeforeNewStarts(t *testing.T) {
 	run(t, func(r *rig) {
 		old, next := instance("web", env("V", "1")), instance("web", env("V", "2"))
 		r.engine.lives["web"] = life{slow: 3 * time.Second}
-		r.obey(old)
+		r.applyPlan(old)
 		r.after(time.Second)
-		r.obey(next)
+		r.applyPlan(next)
 		r.after(time.Second)
 		for _, s := range r.Statuses() {
 			if want := map[string]workload.InstanceState{old.ID: workload.StateStopping, next.ID: workload.StatePending}[s.ID]; s.State != want {
@@ -183,13 +182,12 @@ func TestStopFirst(t *testing.T) {
 	})
 }
 
-// TestStartFirst: where the plan has both, both run.
-func TestStartFirst(t *testing.T) {
+func TestOldAndNewRunIfBothArePlanned(t *testing.T) {
 	run(t, func(r *rig) {
 		old, next := instance("web", env("V", "1")), instance("web", env("V", "2"))
-		r.obey(old)
+		r.applyPlan(old)
 		r.after(time.Second)
-		r.obey(old, next)
+		r.applyPlan(old, next)
 		r.after(time.Second)
 		if got := r.sight(); len(got) != 2 || r.engine.overlap["web"] != 1 {
 			t.Errorf("containers = %v, want two that run at the same time", got)
@@ -221,9 +219,9 @@ func TestStartWaitsForPortOrDevice(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
 				r.engine.lives["old"] = life{slow: 3 * time.Second}
-				r.obey(instance("old", c.a))
+				r.applyPlan(instance("old", c.a))
 				r.after(time.Second)
-				r.obey(instance("new", c.b))
+				r.applyPlan(instance("new", c.b))
 				r.after(time.Second)
 				if c.why == "" {
 					r.want("new", workload.StateRunning, "")
@@ -237,9 +235,9 @@ func TestStartWaitsForPortOrDevice(t *testing.T) {
 	}
 }
 
-// TestOfAnotherVersion: a container that another version of piccolo has made of the same
-// spec, of which it knew less, runs on.
-func TestOfAnotherVersion(t *testing.T) {
+// TestContainerOfAnotherVersionKeepsRunning: another version of Piccolo created it from the same spec, but knew fewer
+// of its fields.
+func TestContainerOfAnotherVersionKeepsRunning(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web")
 		r.stop()
@@ -249,7 +247,7 @@ func TestOfAnotherVersion(t *testing.T) {
 			r.engine.put(podman.Spec{Name: i.ID, Image: "app", Labels: labels}, podman.StateRunning)
 		})
 		r.start()
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(5 * time.Second)
 		r.want("web", workload.StateRunning, "")
 		if r.count("create") != 0 || r.count("remove") != 0 || len(r.sight()) != 1 {
@@ -267,7 +265,7 @@ func TestDuplicateContainerIsRemoved(t *testing.T) {
 			r.engine.put(podman.Spec{Name: i.ID, Image: "app", Labels: labels("home", i)}, podman.StateRunning)
 			r.engine.put(podman.Spec{Name: "z-copy", Image: "app", Labels: labels("home", i)}, podman.StateRunning)
 		})
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(5 * time.Second)
 		if got := r.sight(); len(got) != 1 || !strings.HasPrefix(got[0], i.ID+" running run 1") {
 			t.Errorf("containers = %v, want only %s, in its first run", got, i.ID)
@@ -279,13 +277,13 @@ func TestDuplicateContainerIsRemoved(t *testing.T) {
 func TestPodmanOutageChangesNothing(t *testing.T) {
 	run(t, func(r *rig) {
 		a, b := instance("a"), instance("b")
-		r.obey(a, b)
+		r.applyPlan(a, b)
 		r.after(time.Second)
 		r.engine.edit(func() { r.engine.down = podman.ErrRefused; r.engine.changed() })
 		r.after(time.Minute)
 		r.want("a", workload.StateRunning, "")
 		c := instance("c")
-		r.obey(b, c)
+		r.applyPlan(b, c)
 		r.after(time.Minute)
 		r.want("a", workload.StateRunning, "")
 		r.want("c", workload.StatePending, "")
@@ -308,7 +306,7 @@ func TestFailedPullIsRetried(t *testing.T) {
 	run(t, func(r *rig) {
 		missing := func(i *workload.Instance) { i.Spec.Image = "registry/app:2" }
 		r.engine.fails["pull registry/app:2"] = fmt.Errorf("pull image registry/app:2: %w", podman.ErrNoRegistry)
-		r.obey(instance("web", missing))
+		r.applyPlan(instance("web", missing))
 		r.after(200 * time.Millisecond)
 		s := r.want("web", workload.StateBackOff, "the registry cannot be reached")
 		if s.Failures != 1 || !strings.Contains(s.Reason, "attempt 2 in ") {
@@ -337,7 +335,7 @@ func TestPermanentErrorIsRetriedSlowly(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
 				r.engine.fails["pull"] = c.err
-				r.obey(instance("web", func(i *workload.Instance) {
+				r.applyPlan(instance("web", func(i *workload.Instance) {
 					if c.never {
 						i.Spec.Image, i.Spec.PullPolicy = "nowhere", workload.PullNever
 					}
@@ -354,7 +352,7 @@ func TestFailedStartIsRetried(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web")
 		r.engine.fails["start "+i.ID] = errors.New("port 80 is taken")
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(500 * time.Millisecond)
 		r.want("web", workload.StateBackOff, "port 80 is taken; attempt 2 in")
 		r.engine.edit(func() { clear(r.engine.fails) })
@@ -372,7 +370,7 @@ func TestBrokenContainerIsRecreated(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web")
 		r.engine.fails["start "+i.ID] = fmt.Errorf("%w: mounting storage", podman.ErrRejected)
-		r.obey(i)
+		r.applyPlan(i)
 		r.after(500 * time.Millisecond)
 		r.want("web", workload.StateBackOff, "mounting storage; attempt 2 in")
 		r.after(5 * time.Second)
@@ -400,22 +398,22 @@ func TestValidate(t *testing.T) {
 func TestFailedPullKeepsOldInstance(t *testing.T) {
 	run(t, func(r *rig) {
 		old, next := instance("web"), instance("web", func(i *workload.Instance) { i.Spec.Image = "nowhere" })
-		r.obey(old)
+		r.applyPlan(old)
 		r.after(time.Second)
-		r.obey(next)
+		r.applyPlan(next)
 		r.after(20 * time.Second)
 		for _, s := range r.Statuses() {
 			if s.ID == old.ID && (s.State != workload.StateRunning || s.Reason == "") || s.ID == next.ID && (s.State != workload.StateBackOff || s.Failures < 2 || s.Container != "") {
 				t.Errorf("status = %+v, want the old instance running with a reason, and the new one backing off without a container", s)
 			}
 		}
-		r.obey(old)
+		r.applyPlan(old)
 		r.after(time.Second)
 		r.want("web", workload.StateRunning, "")
 		if got := r.sight(); len(got) != 1 || !strings.HasSuffix(got[0], "running run 1") {
 			t.Errorf("containers = %v, want one, in its first run", got)
 		}
-		r.obey(next)
+		r.applyPlan(next)
 		r.after(time.Second)
 		r.engine.edit(func() { r.engine.images["nowhere"] = podman.Image{ID: "i-2"} })
 		r.after(time.Minute)

@@ -25,7 +25,7 @@ func TestStorageIsSyncedOnceAfterCreation(t *testing.T) {
 		for _, name := range []string{"a", "b", "c", "d", "e", "f"} {
 			all = append(all, instance(name))
 		}
-		r.obey(all...)
+		r.applyPlan(all...)
 		r.after(time.Second)
 		if !slices.Equal(started, []int{6}) {
 			t.Errorf("settled after so many starts: %v, want once, after all 6", started)

@@ -126,7 +126,7 @@ func TestSecretVariables(t *testing.T) {
 	}
 	got, err := specOf("home", i, files)
 	if err != nil || got.Env["PASSWORD"] != "hunter2" || got.Env["A"] != "b" || len(got.Mounts) > 0 {
-		t.Errorf("got %+v, %v", got, err)
+		t.Errorf("spec = %+v, %v; want PASSWORD=hunter2, A=b and no mounts", got, err)
 	}
 	if len(i.Spec.Env) != 1 {
 		t.Errorf("the plan has the value: %v", i.Spec.Env)

@@ -15,7 +15,7 @@ func TestStalePlanKeepsNewerContainers(t *testing.T) {
 		r.engine.lives["done"] = life{runs: time.Second}
 		done.Spec.Restart.Policy = workload.RestartNo
 		done.ID = workload.InstanceID(done.App, done.Service, done.Slot, done.Spec.Hash())
-		r.obey(db, web, added, done)
+		r.applyPlan(db, web, added, done)
 		r.after(10 * time.Second)
 		r.stop()
 		r.start()
@@ -28,7 +28,7 @@ func TestStalePlanKeepsNewerContainers(t *testing.T) {
 		}
 		r.want("added", workload.StateRunning, "left unchanged until a master resends it")
 		r.want("done", workload.StatePending, "left unchanged until a master resends it")
-		r.obey(db, web)
+		r.applyPlan(db, web)
 		r.after(30 * time.Second)
 		for _, s := range r.Statuses() {
 			if s.Service != "db" && s.ID != web.ID {
@@ -43,7 +43,7 @@ func TestStalePlanKeepsNewerContainers(t *testing.T) {
 func TestExclusiveWithoutAPlan(t *testing.T) {
 	run(t, func(r *rig) {
 		motor, web := instance("motor", exclusive), instance("web")
-		r.obey(motor, web)
+		r.applyPlan(motor, web)
 		r.ack(30 * time.Second)
 		r.after(5 * time.Second)
 		r.stop()
@@ -56,7 +56,7 @@ func TestExclusiveWithoutAPlan(t *testing.T) {
 		if r.count("remove") != 0 {
 			t.Error("removed without a plan")
 		}
-		r.obey(motor, web)
+		r.applyPlan(motor, web)
 		r.ack(30 * time.Second)
 		r.after(5 * time.Second)
 		r.want("motor", workload.StateRunning, "")

@@ -19,7 +19,7 @@ type members []gossip.Member
 
 func (m members) Members() []gossip.Member { return m }
 
-func TestFound(t *testing.T) {
+func TestFoundListsDiscoveredMasters(t *testing.T) {
 	t.Parallel()
 	at := func(s string) netip.AddrPort { return netip.MustParseAddrPort(s) }
 	master := func(addr, api string, state gossip.State) gossip.Member {

@@ -30,8 +30,7 @@ func ptr(to string, ttl uint32) dnsmessage.Resource {
 	}
 }
 
-// TestResponderAnswers what is asked of it, and nothing else.
-func TestResponderAnswers(t *testing.T) {
+func TestResponderAnswersOnlyWhatIsAsked(t *testing.T) {
 	t.Parallel()
 	instance, host := sample().ID+"."+browsed, sample().ID+"."+domain
 	const in, all = dnsmessage.ClassINET, dnsmessage.TypeALL

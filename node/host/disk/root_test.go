@@ -26,6 +26,6 @@ func TestLargeFile(t *testing.T) {
 	defer r.Close()
 	got := make([]byte, 3)
 	if must(r.ReadAt(got, offset)); string(got) != "end" {
-		t.Errorf("got %q", got)
+		t.Errorf("ReadAt = %q, want %q", got, "end")
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestAddressWithoutIPv4: where the network has only IPv6, a bridge for containers
-// with its IPv4 address is not where others reach this machine.
-func TestAddressWithoutIPv4(t *testing.T) {
+// TestIPv6HostIgnoresContainerBridge: where the network has only IPv6, a bridge for containers with its IPv4 address is
+// not where others reach this machine.
+func TestIPv6HostIgnoresContainerBridge(t *testing.T) {
 	runtime.LockOSThread() // never unlocked: the thread ends with the test's goroutine, and the network with it
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Fatalf("make a network (needs root): %v", err)

@@ -6,10 +6,9 @@ import (
 	"testing"
 )
 
-// TestReleaseCode: the program goes on afterwards, however it was linked. With
-// the race detector it is linked dynamically, and the loader has written to
-// pages that are read-only now.
-func TestReleaseCode(t *testing.T) {
+// TestProgramRunsAfterReleaseCode: the program goes on afterwards, however it was linked. With the race detector it is
+// linked dynamically, and the loader has written to pages that are read-only now.
+func TestProgramRunsAfterReleaseCode(t *testing.T) {
 	for range 3 {
 		n, err := ReleaseCode()
 		if err != nil {

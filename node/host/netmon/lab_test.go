@@ -57,8 +57,8 @@ func TestAddressChangeIsReportedOnce(t *testing.T) {
 	}
 }
 
-// TestBridgeOfContainers: a bridge that only containers are on is no LAN, whatever its name; one over a cable is.
-func TestBridgeOfContainers(t *testing.T) {
+// TestContainerBridgeIsNotALAN: a bridge that only containers are on is no LAN, whatever its name; one over a cable is.
+func TestContainerBridgeIsNotALAN(t *testing.T) {
 	cable := wiretest.Wire(t)
 	add := func(l netlink.Link, prefix string) {
 		if err := errors.Join(netlink.LinkAdd(l), netlink.LinkSetUp(l)); err != nil {

@@ -34,7 +34,7 @@ func TestEnsureVLAN(t *testing.T) {
 		link, err := netlink.LinkByName("eth0.20")
 		runtest.OK(t, err)
 		if v, ok := link.(*netlink.Vlan); !ok || v.VlanId != 20 || v.ParentIndex != cable.Attrs().Index || v.Flags&net.FlagUp == 0 {
-			t.Fatalf("got %+v", link)
+			t.Fatalf("link = %+v, want VLAN 20, up, on the wired interface", link)
 		}
 		runtest.OK(t, damage(link))
 	}

@@ -17,7 +17,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const patience = 30 * time.Second
+const waitTimeout = 30 * time.Second
 
 // wires are both ends of each kind of wire.
 func wires(t *testing.T) map[string][2]workload.Wire {
@@ -37,8 +37,8 @@ func wires(t *testing.T) map[string][2]workload.Wire {
 	}
 }
 
-// TestBytesGoThrough, more than every window holds, whoever writes.
-func TestBytesGoThrough(t *testing.T) {
+// TestStreamCarriesMoreThanItsWindow: this holds in both directions.
+func TestStreamCarriesMoreThanItsWindow(t *testing.T) {
 	want := bytes.Repeat([]byte("0123456789"), 200_000)
 	for name, ends := range wires(t) {
 		asker, node := stream.NewConn(ends[0]), stream.NewConn(ends[1])
@@ -91,8 +91,8 @@ func TestBytesGoThrough(t *testing.T) {
 	}
 }
 
-// TestNobodyTakesMoreThanAWindow: a writer waits for its reader, and ends with it.
-func TestNobodyTakesMoreThanAWindow(t *testing.T) {
+// TestBufferingIsLimitedToOneWindow: a writer waits for its reader, and ends with it.
+func TestBufferingIsLimitedToOneWindow(t *testing.T) {
 	for name, ends := range wires(t) {
 		asker, node := stream.NewConn(ends[0]), stream.NewConn(ends[1])
 		written, ended := make(chan int, 1000), make(chan error, 1)
@@ -120,7 +120,7 @@ func TestNobodyTakesMoreThanAWindow(t *testing.T) {
 		_ = asker.Close()
 		select {
 		case <-ended:
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			t.Errorf("%s: the writer does not notice the end", name)
 		}
 		_ = node.Close()
@@ -154,8 +154,8 @@ type connWire struct{ *stream.Conn }
 func (c connWire) Receive() (workload.Piece, error) { return c.Next() }
 func (c connWire) Send(workload.Piece) error        { return nil }
 
-// TestRelayTellsOfALostNode with a last piece.
-func TestRelayTellsOfALostNode(t *testing.T) {
+// TestRelayReportsALostNode with a last piece.
+func TestRelayReportsALostNode(t *testing.T) {
 	near, relayed := stream.Pipe()
 	node, far := stream.Pipe()
 	ended := make(chan error, 1)

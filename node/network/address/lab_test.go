@@ -153,9 +153,9 @@ func TestUnansweredAddressMoves(t *testing.T) {
 	check("the address is removed", look("board2", 2, true), false)
 }
 
-// TestHandover: the successor has the address before the stopping holder releases it, and keeps it while the plan still
-// names the former holder. A wireless link is promiscuous only while it has the address.
-func TestHandover(t *testing.T) {
+// TestSuccessorHasAddressBeforeRelease: the successor has the address before the stopping holder releases it, and keeps
+// it while the plan still names the former holder. A wireless link is promiscuous only while it has the address.
+func TestSuccessorHasAddressBeforeRelease(t *testing.T) {
 	s := newStreet(t)
 	boards, drained := map[string]*Manager{}, false
 	reconcile := func(board string) {

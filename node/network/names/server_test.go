@@ -107,7 +107,7 @@ func TestChosenServers(t *testing.T) {
 	}
 }
 
-func TestLongAnswer(t *testing.T) {
+func TestLongAnswerIsTruncatedOnlyOverUDP(t *testing.T) {
 	q := dnsmessage.Question{Name: dnsmessage.MustNewName("tasks.db."), Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}
 	for _, udp := range []bool{true, false} {
 		b := found(dnsmessage.Header{}, q, slices.Repeat([]netip.Addr{netip.MustParseAddr(web)}, 100), 1, udp)
@@ -118,8 +118,8 @@ func TestLongAnswer(t *testing.T) {
 	}
 }
 
-// TestTunnelProbe: the answer to a probe of the tunnel does not depend on the board's name servers.
-func TestTunnelProbe(t *testing.T) {
+// TestTunnelProbeNeedsNoUpstream: the answer to a probe of the tunnel does not depend on the board's name servers.
+func TestTunnelProbeNeedsNoUpstream(t *testing.T) {
 	s := NewServer(slog.New(slog.DiscardHandler))
 	s.board = func() resolvConf { t.Error("the probe was forwarded"); return resolvConf{} }
 	s.Set(table())
@@ -129,8 +129,8 @@ func TestTunnelProbe(t *testing.T) {
 	<-answered
 }
 
-// TestSilentServer: the next server is asked while the first is silent, and first for a while afterwards.
-func TestSilentServer(t *testing.T) {
+// TestSilentUpstreamIsDemoted: the next server is asked while the first is silent, and first for a while afterwards.
+func TestSilentUpstreamIsDemoted(t *testing.T) {
 	var servers []string
 	for _, answers := range []bool{false, true} {
 		c, err := net.ListenPacket("udp", "127.0.0.1:0")

@@ -32,7 +32,7 @@ func TestMustReset(t *testing.T) {
 	}
 }
 
-func TestRuns(t *testing.T) {
+func TestRestartedNodesAreRecognized(t *testing.T) {
 	r := newRuns(second(0))
 	for _, id := range []string{"cable", "reboot", "restart"} {
 		r.joined(id, "first", second(1))
@@ -52,7 +52,7 @@ func TestRuns(t *testing.T) {
 	}
 }
 
-func TestUnanswered(t *testing.T) {
+func TestUnansweredIgnoresKeepalives(t *testing.T) {
 	before := wgtypes.Peer{TransmitBytes: 1000, ReceiveBytes: 1000}
 	for name, c := range map[string]struct {
 		sent, received int64

@@ -196,8 +196,8 @@ func TestTooManyConnections(t *testing.T) {
 	})
 }
 
-// TestManyClients: a new UDP client is always served, and a busy one keeps its socket.
-func TestManyClients(t *testing.T) {
+// TestNewUDPClientIsAlwaysServed: a new UDP client is always served, and a busy one keeps its socket.
+func TestNewUDPClientIsAlwaysServed(t *testing.T) {
 	p := New(slog.New(slog.DiscardHandler))
 	at := published(t, p, "udp", service(t))
 	busy := dial(t, "udp", at)
