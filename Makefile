@@ -33,8 +33,13 @@ export GORACE ?= atexit_sleep_ms=10
 STATICCHECK := bin/staticcheck-v0.8.2
 # This package is tested alone: next to three compilers, its clusters get too little CPU time to keep a quorum.
 CLUSTERS := ./node/daemon
-# The other packages are tested in the order given, so the slowest come first.
-PACKAGES = ./store ./gossip ./node/agent ./node/master ./node/cli $$(go list ./... | grep -v '/node/daemon$$')
+# The other packages that have tests. They are tested in the order given, so the slowest come first.
+SLOWEST := ./store ./gossip ./node/agent ./node/master ./node/cli
+TESTED = $(shell go list -e -buildvcs=false -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...)
+PACKAGES = $(SLOWEST) $(filter-out $(CLUSTERS) $(SLOWEST),$(TESTED:piccolo.io/piccolo%=.%))
+# test-slow has the tools, and the features other than volumes: most of them link a whole master for a few tests.
+SLOW_PACKAGES = $(filter-out ./node/feature/volume%,$(filter ./node/feature/% ./scripts/%,$(PACKAGES)))
+QUICK_PACKAGES = $(filter-out $(SLOW_PACKAGES),$(PACKAGES))
 PURE := ./topology ./node/workload/...
 # The race detector runs on the packages that start goroutines or use locks, except for those that run one command
 # at a time. The slowest come first here too.
@@ -43,16 +48,18 @@ RACE = ./store ./gossip ./node/master $(shell grep -rlE --include='*.go' --exclu
 	grep -vE '^\./node/(daemon$$|cli|api/deploy|feature/install)|test($$|/)')
 # Tests spend about half of their time waiting, so two packages run per CPU. lint runs vet.
 UNIT_TEST = go test -vet=off -timeout 20m -p $$((2 * $$(getconf _NPROCESSORS_ONLN)))
+# With UNPRIVILEGED=1, root builds the tests with its own caches, and the user nobody runs them.
+USER_TEST = $(UNIT_TEST) $(if $(UNPRIVILEGED),-exec "'$(CURDIR)/scripts/unprivileged'")
 # Go's test cache does not track the binary under test.
 LAB_TEST := go test -vet=off -count 1
 # $(call only,CONSTRAINT) expands to the arguments that select the tests in files with this build constraint.
 # The reverse order puts scripts/system, the slowest package, first.
-tagged = $(shell grep -rlx --include='*_test.go' '//go:build $(1)' .)
+tagged = $(shell grep -rlx --include='*_test.go' '//go:build $(1)' . | xargs grep -l '^func Test')
 tests = $(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $(1) </dev/null | sort -u)
 dirs = $(shell dirname $(tagged) | sort -ru)
 only = -run '^($(subst $() ,|,$(call tests,$(tagged))))$$' $(dirs)
 
-.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo pictures test test-users test-race test-32bit test-lab test-compose test-boards test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life sim release proto clean
+.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo pictures test test-slow test-root test-race test-32bit test-lab test-compose test-boards test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life sim release proto clean
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
@@ -74,14 +81,19 @@ pictures: build ## Renew the console's pictures in docs/console from the demo (r
 	scripts/deps lab rootfs demo browser
 	$(LAB_TEST) -tags lab,long -timeout 1h -run '^TestPictures$$' ./scripts/console -pictures '$(CURDIR)/docs/console' -history $(or $(HISTORY),5m)
 
-test: ## Run the tests that need only Go, with real etcd, memberlist and gRPC
-	$(UNIT_TEST) $(CLUSTERS)
-	$(UNIT_TEST) $(PACKAGES)
+test: ## Run the short tests of the core and of volumes, with real etcd, memberlist and gRPC
+	@echo go test -short
+	@$(USER_TEST) -short $(QUICK_PACKAGES)
 
-test-users: ## Run the same tests as the user nobody, then the few that need root (root)
+test-slow: ## Run the other tests that need only Go: whole daemons, slow scenarios, features and tools
+	$(USER_TEST) $(CLUSTERS)
+	@echo go test: the slow scenarios
+	@selection=$$(scripts/slow-tests $(QUICK_PACKAGES)) && $(USER_TEST) $$selection
+	@echo go test: features and tools
+	@$(USER_TEST) $(SLOW_PACKAGES)
+
+test-root: ## Run the few unit tests that need root (root)
 	scripts/deps lab
-	$(UNIT_TEST) -exec "'$(CURDIR)/scripts/unprivileged'" $(CLUSTERS)
-	$(UNIT_TEST) -exec "'$(CURDIR)/scripts/unprivileged'" $(PACKAGES)
 	$(UNIT_TEST) -run 'AsRoot$$' $$(grep -rlE --include='*_test.go' '^func Test\w+AsRoot\(' . | xargs dirname | sort -u)
 
 test-race: ## Run the short tests with the race detector (needs a C compiler)
@@ -114,13 +126,14 @@ test-boards: ## Install on three spare boards over SSH, measure, and uninstall: 
 	go build -o bin/bench ./scripts/bench
 	bin/bench boards -release bin/boards $(BOARDS)
 
-test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the slow tests and long chaos runs, before a release; a second run resumes (root)
-	scripts/deps lab rootfs race release arm kernel demo browser backup nfs deploy dns scaling peers examples
+test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the long lab tests, the simulation and long chaos runs, before a release; a second run resumes (root)
+	scripts/deps lab rootfs race release arm kernel demo browser backup nfs deploy dns scaling peers examples sim
 	scripts/lab/prepare
 	@scripts/long/run \
 		"properties: RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) -count 1 $(PURE)" \
 		'race: make --no-print-directory test-race RACE=./...' \
 		"agent model: $(UNIT_TEST) ./node/agent -run TestModel -model.nodes=30" \
+		'sim: make --no-print-directory sim SEED=1 OPERATIONS=200' \
 		$(foreach dir,$(call dirs,lab && long),'lab: lab $(dir) $(call tests,$(filter $(wildcard $(dir)/*_test.go),$(call tagged,lab && long)))') \
 		'chaos: make --no-print-directory chaos MINUTES=30' \
 		'chaos-data: make --no-print-directory chaos-data FAULTS=1000' \

@@ -14,6 +14,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 var (
@@ -74,7 +76,7 @@ type damage struct {
 // error that leaves all as it was, or everything must be there. Each try has a
 // process of its own.
 func TestRandomDamage(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	var origins []origin
 	for _, killed := range []bool{true, false} {
 		dir := t.TempDir()

@@ -1,3 +1,5 @@
+//go:build lint
+
 //lint:file-ignore SA1019 This file checks the deprecated names.
 
 package config

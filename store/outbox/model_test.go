@@ -13,12 +13,15 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // Whatever is added, acknowledged, lost by the masters, restarted and
 // evicted, each entry that was durable is there once or lies in a gap, in order, and no
 // number comes twice.
 func TestDurableEntriesAppearOnceOrInAGap(t *testing.T) {
+	runtest.Slow(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		d := &faultyDisk{}
 		r := newRig(t, func(o *Options) { o.disk = d })

@@ -11,10 +11,12 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api/clusterbackup"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // Missing or extra bytes are detected with and without the key.
 func TestEveryTruncationIsDetected(t *testing.T) {
+	runtest.Slow(t)
 	k := newKey(t)
 	b := bundle(t, k, []byte("snapshot"))
 	for n := range b {
@@ -34,6 +36,7 @@ func TestEveryTruncationIsDetected(t *testing.T) {
 }
 
 func TestEveryChangedByteIsDetected(t *testing.T) {
+	runtest.Slow(t)
 	k := newKey(t)
 	b := bundle(t, k, []byte("snapshot"))
 	for i := range b {

@@ -1,4 +1,3 @@
-// Package runtest runs one part of a node in a test, and watches what it
-// does. It imports no other part, so that the tests inside every package can
-// use it; whole clusters are package nodetest's.
+// Package runtest runs one component of a node in a test, and waits for conditions. It imports no other component,
+// so that every package's tests can use it. For whole clusters, see package nodetest.
 package runtest

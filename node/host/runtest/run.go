@@ -8,12 +8,11 @@ import (
 	"time"
 )
 
-// Patience is how long anything may take on a busy machine before a test
-// fails. It is no measure of speed.
+// Patience is the timeout of every wait in a test. It allows for a busy machine, so it does not measure speed.
 const Patience = 30 * time.Second
 
-// Eventually tries until problem is empty, and fails the test with what it was
-// last when Patience is over. What names the thing that is waited for.
+// Eventually waits until problem returns an empty string. After Patience, it fails the test with the last problem.
+// The argument what describes the expected state.
 func Eventually(t testing.TB, what string, problem func() string) {
 	t.Helper()
 	var last string
@@ -38,8 +37,8 @@ func OK(t testing.TB, err error) {
 	}
 }
 
-// Poll reports whether done came true within the limit. Between two tries it pauses for the interval, and for up to
-// 100 ms after one that took long, as with the race detector: what is waited for needs the processor more.
+// Poll reports whether done returned true within the limit. It pauses for the interval between attempts, and for up
+// to 100 ms after a slow attempt, to leave the CPU to the code under test.
 func Poll(limit, interval time.Duration, done func() bool) bool {
 	for end := time.Now().Add(limit); ; {
 		began := time.Now()
@@ -55,7 +54,7 @@ func Poll(limit, interval time.Duration, done func() bool) bool {
 
 // Run runs a part, called name, until the test ends or stop is called. The
 // test fails when the part returns an error, or has not stopped Patience after
-// it was told to.
+// its context was canceled.
 func Run(t testing.TB, name string, part func(context.Context) error) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -94,6 +93,7 @@ func NoTemporaryFiles(t testing.TB) {
 }
 
 // Slow runs t in parallel, or skips it with -short. Use it for a long scenario whose concurrency other tests exercise.
+// Call it in the test function itself: a call in a helper makes `make test-slow` repeat the whole package.
 func Slow(t *testing.T) {
 	t.Helper()
 	if testing.Short() {

@@ -31,6 +31,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	"piccolo.io/piccolo/node/feature/volume/target"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -215,6 +216,7 @@ func (w *world) restores(ago ...time.Duration) {
 }
 
 func TestFiveYearsOfBackupsStayBounded(t *testing.T) {
+	runtest.Slow(t)
 	for name, c := range map[string]struct {
 		keep, interval time.Duration
 		busy           bool
