@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// TestBinary runs with lint, which has the build cache. The unit tests may run as a user without it.
-func TestBinary(t *testing.T) {
+// TestBinaryStaysWithinBudget runs with lint, which has the build cache. The unit tests may run as a user without it.
+func TestBinaryStaysWithinBudget(t *testing.T) {
 	if runtime.GOOS != "linux" || runtime.GOARCH != "amd64" {
 		t.Skip("the budgets are for linux/amd64")
 	}
@@ -23,7 +23,7 @@ func TestBinary(t *testing.T) {
 	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-trimpath", "-ldflags", "-s -w", "-o", binary, "../..")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("build the binary: %v: %s", err, out)
 	}
 	check := func(what string, got, limit int) {
 		t.Logf("%s: %d of %d", what, got, limit)
@@ -46,7 +46,7 @@ func TestBinary(t *testing.T) {
 	help.Env = []string{"GODEBUG=inittrace=1", "HOME=" + dir}
 	trace, err := help.CombinedOutput()
 	if err != nil {
-		t.Fatalf("%v: %s", err, trace)
+		t.Fatalf("trace the binary's start: %v: %s", err, trace)
 	}
 	var bytes, allocations, own int
 	for line := range strings.Lines(string(trace)) {

@@ -7,8 +7,8 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// TestModel: histories that are right, and such as the checker must find wrong.
-func TestModel(t *testing.T) {
+// TestCheckerAcceptsOnlyLinearizableHistories gives the checker valid histories, and invalid ones that it must reject.
+func TestCheckerAcceptsOnlyLinearizableHistories(t *testing.T) {
 	at := func(o op, call, end int) op {
 		o.Key, o.Call, o.Return = "k", time.Duration(call), time.Duration(end)
 		if o.Out == "" {

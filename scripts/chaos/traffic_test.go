@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// TestOutages: what fails in a row is one outage, also if a later request was answered first, and none lasts while nobody
-// asks.
-func TestOutages(t *testing.T) {
+// Consecutive failures are one outage, even if a later request was answered first. Time without requests does not
+// count.
+func TestConsecutiveFailuresAreOneOutage(t *testing.T) {
 	t.Parallel()
 	silent := errors.New("no answer")
 	start := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)

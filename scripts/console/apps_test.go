@@ -199,8 +199,8 @@ func operateOneApp(c *cluster) {
 	b.check("app-failed-revisions")
 }
 
-// TestServiceThatIsDown: the overview names the service and the cause, not only the lost board.
-func TestServiceThatIsDown(t *testing.T) {
+// TestOverviewExplainsAnOutage: the overview names the service and the cause, not only the lost board.
+func TestOverviewExplainsAnOutage(t *testing.T) {
 	c := withoutBoards(t, 2)
 	c.deploy(`{name: iot, services: {db: {image: "localhost/web:1", volumes: ["pgdata:/data"], x-piccolo: {pin: board2}}}, volumes: {pgdata: {}}}`)
 	c.eventually("iot has settled", func() error {

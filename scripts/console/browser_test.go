@@ -257,7 +257,7 @@ func (b *browser) waitNoText(text string) {
 	b.waitFor("!document.body.innerText.includes(" + quote(text) + ")")
 }
 
-// open loads the console anew at a route such as "#/apps/shop", and waits until the page has loaded its data.
+// open reloads the console at a route such as "#/apps/shop", and waits until the page has loaded its data.
 func (b *browser) open(route string) {
 	b.t.Helper()
 	b.do(chromedp.Navigate("about:blank"), chromedp.Navigate(b.url+"/ui/"+route))

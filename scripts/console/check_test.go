@@ -92,8 +92,8 @@ func (b *browser) screenshot(name string) {
 	b.must(os.WriteFile(filepath.Join(*screenshots, fmt.Sprintf("%s-%d-%s.png", name, b.width, scheme(b.dark))), picture, 0o644))
 }
 
-// TestChecksCatch: the checks themselves must be able to fail.
-func TestChecksCatch(t *testing.T) {
+// TestPageChecksDetectFaults: the checks themselves must be able to fail.
+func TestPageChecksDetectFaults(t *testing.T) {
 	b := start(t, 1).browser()
 	b.open("#/")
 	b.view(phone, false)

@@ -186,7 +186,7 @@ func endTerminal(c *cluster, b *browser) {
 	b.check("terminal-no-shell")
 }
 
-// followTerminalLink: a link starts no shell, also not when its sign-in has brought clicks.
+// followTerminalLink checks that a link starts no shell, even after the clicks of a sign-in.
 func followTerminalLink(c *cluster, b *browser) {
 	const link = "#/terminal?node=board2&container=tools"
 	b.open(link)

@@ -144,7 +144,7 @@ func deployFolder(c *cluster, b *browser) {
 	b.waitText("Plan for meter")
 }
 
-// TestPastedFileOutlivesTheSession: it is there again for who typed it, and for nobody else.
+// The pasted file is restored only for the user who typed it.
 func TestPastedFileOutlivesTheSession(t *testing.T) {
 	c := withoutBoards(t, 1)
 	password := c.user("anna", auth.Rights{Role: auth.RoleOperator})
@@ -167,6 +167,6 @@ func TestPastedFileOutlivesTheSession(t *testing.T) {
 	b.fill("API key", c.key(auth.Rights{Role: auth.RoleOperator}))
 	b.submitSignIn()
 	if got := b.value(pasteField); got != "" {
-		t.Errorf("somebody else sees %q", got)
+		t.Errorf("another user sees %q, want an empty field", got)
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"piccolo.io/piccolo/node/auth"
 )
 
-// TestAtASubAndOnALaptop: the page is live at a sub's address, and behind `piccolo ui` without a sign-in.
-func TestAtASubAndOnALaptop(t *testing.T) {
+// TestConsoleWorksOnSubAndLaptop: the page is live at a sub's address, and behind `piccolo ui` without a sign-in.
+func TestConsoleWorksOnSubAndLaptop(t *testing.T) {
 	needsBoards(t)
 	t.Parallel()
 	c := start(t, 2)

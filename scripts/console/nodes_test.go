@@ -109,8 +109,8 @@ func pullCables(c *cluster, b *browser) {
 	b.waitNoText("board3 is lost")
 }
 
-// TestBoardsThatWait: one is approved and one refused, with the keyboard alone.
-func TestBoardsThatWait(t *testing.T) {
+// TestWaitingBoardsAreApprovedOrRefused: one is approved and one refused, with the keyboard alone.
+func TestWaitingBoardsAreApprovedOrRefused(t *testing.T) {
 	c := withoutBoards(t, 1)
 	cluster, err := c.api.Topology(t.Context())
 	c.must(err)
@@ -136,7 +136,7 @@ func TestBoardsThatWait(t *testing.T) {
 		return <-ended
 	}
 	if err := decide("stranger", "Reject"); !errors.Is(err, topology.ErrRemoved) {
-		t.Errorf("the board that was refused hears: %v", err)
+		t.Errorf("the board that was refused got the error: %v", err)
 	}
 	b.waitFocusOnHeading("Nodes")
 	c.must(decide("kitchen", "Approve"))

@@ -107,8 +107,8 @@ func TestMenuOfEachRole(t *testing.T) {
 	}
 }
 
-// TestMastersDieUnderThePage: the page goes on with another master, then without a majority, then says that it is alone.
-func TestMastersDieUnderThePage(t *testing.T) {
+// The page switches to another master, continues without a quorum, and finally reports that it has no connection.
+func TestPageSurvivesLostMasters(t *testing.T) {
 	needsBoards(t)
 	c := startMasters(t, 3, 3)
 	b := c.as(auth.RoleAdmin)

@@ -34,7 +34,7 @@ func (c *cluster) keyOf(name string) api.Key {
 	return keys[i]
 }
 
-// TestUsersPage: what an administrator does in one browser holds in another, whose session ends while its page is open.
+// An administrator's changes apply in another browser, whose session expires while its page is open.
 func TestUsersPage(t *testing.T) {
 	t.Parallel()
 	c := start(t, 1)
@@ -111,7 +111,7 @@ func TestUsersPage(t *testing.T) {
 		t.Errorf("the key is %+v", key)
 	}
 
-	t.Log("a user who is removed is signed out, and whoever signs in goes on at that page")
+	t.Log("a user who is removed is signed out, and the next user continues at that page")
 	b.click("Remove anna")
 	b.waitText("This removes anna and 1 key")
 	b.click("Remove")

@@ -56,7 +56,7 @@ func TestBoards(t *testing.T) {
 	c.answer("Continue? [y/N]", "", false)
 	c.exits(1)
 	unchanged("no consent")
-	for _, r := range []struct{ spoil, mend, want string }{
+	for _, r := range []struct{ spoil, fix, want string }{
 		{"echo {} >/var/lib/piccolo/node.json", "rm /var/lib/piccolo/node.json", "it is in a cluster"},
 		{"mkdir /var/lib/piccolo/disks", "rmdir /var/lib/piccolo/disks", "data in /var/lib/piccolo"},
 		{"podman volume create --label io.piccolo.cluster=old shop_db", "podman volume rm shop_db", "data in Podman: shop_db"},
@@ -66,7 +66,7 @@ func TestBoards(t *testing.T) {
 		c = bench(logins...)
 		c.exits(1)
 		l.contains(c.screen, r.want, "nothing was changed")
-		one.Exec("sh", "-ec", r.mend)
+		one.Exec("sh", "-ec", r.fix)
 	}
 	c = bench(logins[0], logins[1], login(two))
 	c.answer("Continue? [y/N]", "y", false)

@@ -119,8 +119,8 @@ func TestFromBareBoardsToAPage(t *testing.T) {
 	}
 }
 
-// TestAtATerminal: a key with a passphrase, a new host key, a password for ssh and for sudo, a jump host, root, a reboot.
-func TestAtATerminal(t *testing.T) {
+// TestPromptsAtATerminal: a key with a passphrase, a new host key, a password for ssh and for sudo, a jump host, root, a reboot.
+func TestPromptsAtATerminal(t *testing.T) {
 	l := newLaptop(t, "bookworm", "trixie", "trixie", "bookworm")
 	one, two, three, four := l.Board(1), l.Board(2), l.Board(3), l.Board(4)
 	for _, b := range []*lab.Board{one, two, three} {
@@ -174,8 +174,8 @@ func TestAtATerminal(t *testing.T) {
 	}
 }
 
-// TestRefusals: each is told with the board unchanged, and the good board beside it becomes a node.
-func TestRefusals(t *testing.T) {
+// Each refusal is reported and leaves the board unchanged. The suitable board beside it becomes a node.
+func TestUnfitBoardIsRefused(t *testing.T) {
 	l := newLaptop(t, "trixie", "bookworm", "trixie")
 	good, bad, twin := l.Board(1), l.Board(2), l.Board(3)
 	line := []string{"install", login(good), login(bad)}
@@ -201,7 +201,7 @@ func TestRefusals(t *testing.T) {
 		return fmt.Sprintf(`printf '#!/bin/sh\n%%s\n' '%s' >/usr/local/sbin/%s; chmod +x /usr/local/sbin/%[2]s; `, body, program)
 	}
 	const unfake = "rm /usr/local/sbin/*"
-	for _, c := range []struct{ spoil, mend, want string }{
+	for _, c := range []struct{ spoil, fix, want string }{
 		{"mv /usr/bin/sudo /root", "mv /root/sudo /usr/bin", "has no sudo"},
 		{"mv /etc/sudoers.d/pi /root", "mv /root/pi /etc/sudoers.d", "sudo requires a password"},
 		{"mv /home/pi/.ssh /root/keys", "mv /root/keys /home/pi/.ssh", "login was refused"},
@@ -215,7 +215,7 @@ func TestRefusals(t *testing.T) {
 	} {
 		bad.Exec("sh", "-ec", c.spoil)
 		refused(bad, line, "ready master", "refused: "+c.want)
-		bad.Exec("sh", "-ec", c.mend)
+		bad.Exec("sh", "-ec", c.fix)
 	}
 
 	l.write("password", password+"\r\n")
@@ -242,8 +242,8 @@ func TestRefusals(t *testing.T) {
 	l.contains(l.must("context", "ls").Out, "other", "piccolo")
 }
 
-// TestGoesOn: the same line after a master that failed, Ctrl-C, and a power cut in the middle of apt.
-func TestGoesOn(t *testing.T) {
+// The same command resumes after a failed master, Ctrl-C, and a power cut during apt.
+func TestInstallResumes(t *testing.T) {
 	l := newLaptop(t, "trixie", "bookworm", "trixie")
 	one, two, three := l.Board(1), l.Board(2), l.Board(3)
 	line := []string{"install", login(one), login(two), login(three)}
@@ -265,7 +265,7 @@ func TestGoesOn(t *testing.T) {
 	l.check(err)
 	c.exits(130)
 	one.PowerCut()
-	_, _ = l.Run(t.Context(), nil, "start", one.Name) // which waits in vain for Podman
+	_, _ = l.Run(t.Context(), nil, "start", one.Name) // fails, because it waits for Podman
 	two.Exec("systemctl", "stop", "piccolo")
 	l.expect(line, "ready sub", "ready master", "ready sub")
 	if audit := one.Exec("dpkg", "--audit"); audit != "" {
@@ -298,7 +298,7 @@ func TestOnlyByAJumpHost(t *testing.T) {
 		"add rule inet laptop out ip daddr "+hidden.Address()+" drop; add rule inet laptop out ip daddr "+jump.Address()+" tcp dport != 22 drop")
 	l.sshConfig(fmt.Sprintf("Host %s\n ProxyJump %s\nHost *\n IdentityFile %s", hidden.Address(), login(jump), l.path("plain")))
 	if out := l.must("install", login(jump), login(hidden), "--dry-run").Out; strings.Count(out, "would reboot") != 1 {
-		t.Error("the dry run does not tell of one reboot")
+		t.Error("the dry run does not announce exactly one reboot")
 	}
 	o := l.must("install", login(jump), login(hidden))
 	l.contains(o.Err+o.Out, "ssh -N -L 7443:localhost:7443", "recovery-piccolo.key")

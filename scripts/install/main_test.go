@@ -124,7 +124,7 @@ func (l *laptop) write(name, text string) {
 func (l *laptop) decode(text string, into any) {
 	l.t.Helper()
 	if err := json.Unmarshal([]byte(text), into); err != nil {
-		l.t.Fatalf("%v: %s", err, text)
+		l.t.Fatalf("decode the JSON output: %v: %s", err, text)
 	}
 }
 
@@ -132,7 +132,8 @@ func (l *laptop) sshConfig(hosts string) {
 	l.write("ssh_config", hosts+"\nHost *\n IdentitiesOnly yes\n IdentityAgent none\n UserKnownHostsFile "+l.path("known_hosts")+"\n")
 }
 
-// line is piccolo as the user types it in the home directory. ssh reads no $HOME, and so is told its file.
+// line is the piccolo command as the user types it in the home directory. ssh ignores $HOME, so it gets its file
+// explicitly.
 func (l *laptop) line(args ...string) []string {
 	if args[0] == "install" || args[0] == "node" && (args[1] == "add" || args[1] == "replace") {
 		args = append(slices.Clone(args), "--ssh-config", l.path("ssh_config"))

@@ -163,7 +163,7 @@ func (r *reader) enter(command, shown string) {
 	}
 	r.t.Logf("$ %s\n%s", command, r.lastOutput)
 	if err != nil {
-		r.t.Errorf("%s: %v", command, err)
+		r.t.Errorf("the command %s failed: %v", command, err)
 	}
 	r.nextExitCode = 0
 }
@@ -188,7 +188,7 @@ func (r *reader) shell(command, shown string) (output string, exitCode int) {
 			break
 		}
 		if err != nil {
-			r.t.Fatalf("%s: %v\n%s", command, err, c.screen)
+			r.t.Fatalf("the command %s failed: %v\n%s", command, err, c.screen)
 		}
 		if strings.HasSuffix(c.screen, confirmationPrompt) {
 			_, shown, _ = strings.Cut(shown, confirmationPrompt)

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// clockChild makes TestClockChild a program that tells the time.
+// clockChild makes TestClockChild a program that prints the time.
 const clockChild = "PICCOLO_TEST_CLOCK"
 
 func TestClockChild(t *testing.T) {
@@ -25,9 +25,8 @@ func TestClockChild(t *testing.T) {
 	}
 }
 
-// TestStepClock: the wall clock of one process goes where it is told, as often
-// as one likes, and its monotonic clock does not notice.
-func TestStepClock(t *testing.T) {
+// A process's wall clock can be stepped repeatedly, without an effect on its monotonic clock.
+func TestStepMovesOnlyTheWallClock(t *testing.T) {
 	if runtime.GOARCH != "amd64" {
 		t.Skip("StepClock knows amd64 only")
 	}

@@ -71,7 +71,7 @@ func (b *Board) hasProcess(args string, want bool) error {
 	return nil
 }
 
-func TestRefusals(t *testing.T) {
+func TestInvalidCommandsAreRefused(t *testing.T) {
 	t.Parallel()
 	l := Up(t, 2, Options{})
 	for _, test := range []struct {

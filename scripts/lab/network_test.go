@@ -38,12 +38,12 @@ func reaches(t *testing.T, from, to *Board, want bool) {
 	}
 }
 
-// heard counts the pings that reached the board.
-func (b *Board) heard() int {
+// pingsReceived counts the pings that reached the board.
+func (b *Board) pingsReceived() int {
 	b.lab.t.Helper()
 	n, err := strconv.Atoi(strings.TrimSpace(b.Exec("awk", `/^Icmp: [0-9]/ { print $10 }`, "/proc/net/snmp")))
 	if err != nil {
-		b.lab.t.Fatalf("pings heard by %s: %v", b.Name, err)
+		b.lab.t.Fatalf("pings received by %s: %v", b.Name, err)
 	}
 	return n
 }
@@ -87,14 +87,14 @@ func testOneWay(t *testing.T, l *Lab) {
 	reaches(t, one, two, true)
 	l.CutOneWay(one, two)
 	defer l.Heal()
-	heardOne, heardTwo := one.heard(), two.heard()
+	beforeOne, beforeTwo := one.pingsReceived(), two.pingsReceived()
 	reaches(t, two, one, false)
 	reaches(t, one, two, false)
-	if got := one.heard() - heardOne; got != 3 {
-		t.Errorf("board1 heard %d of 3 pings over the way that is not cut", got)
+	if got := one.pingsReceived() - beforeOne; got != 3 {
+		t.Errorf("board1 received %d of 3 pings over the way that is not cut", got)
 	}
-	if got := two.heard() - heardTwo; got != 0 {
-		t.Errorf("board2 heard %d pings over the way that is cut", got)
+	if got := two.pingsReceived() - beforeTwo; got != 0 {
+		t.Errorf("board2 received %d pings over the way that is cut", got)
 	}
 }
 
@@ -129,7 +129,7 @@ func testCable(t *testing.T, l *Lab) {
 	})
 }
 
-func TestDelay(t *testing.T) {
+func TestDelaySlowsPings(t *testing.T) {
 	t.Parallel()
 	l := Up(t, 2, Options{Switch: "tap"})
 	one, two := l.Board(1), l.Board(2)

@@ -27,10 +27,10 @@ func fake(t *testing.T, text string) Script {
 	return Script{Path: path, Name: "test-1-2"}
 }
 
-func TestFind(t *testing.T) {
+func TestFindWorksOnlyInTheProject(t *testing.T) {
 	s, err := Find()
 	if err != nil || !strings.HasSuffix(s.Path, "/scripts/lab/lab") {
-		t.Errorf("%+v, %v", s, err)
+		t.Errorf("Find() = %+v, %v, want the path of scripts/lab/lab", s, err)
 	}
 	t.Chdir(t.TempDir())
 	if _, err := Find(); err == nil || !strings.Contains(err.Error(), "run this inside the project") {
@@ -38,14 +38,14 @@ func TestFind(t *testing.T) {
 	}
 }
 
-func TestRun(t *testing.T) {
+func TestRunPassesInputAndEnvironment(t *testing.T) {
 	s := fake(t, `cat; echo "$PICCOLO_LAB $PICCOLO_BIN $*"`)
 	t.Setenv("PICCOLO_BIN", "/from/outside")
 	for binary, want := range map[string]string{"": "/from/outside", "/own": "/own"} {
 		s.Binary = binary
 		got, err := s.Run(t.Context(), strings.NewReader("in "), "up", "3")
 		if want := "in /var/lib/piccolo-lab/test-1-2 " + want + " up 3\n"; err != nil || got != want {
-			t.Errorf("%q, %v, want %q", got, err, want)
+			t.Errorf("Run() = %q, %v, want %q", got, err, want)
 		}
 	}
 	s.Path += "-none"
@@ -54,12 +54,12 @@ func TestRun(t *testing.T) {
 	}
 }
 
-func TestErrors(t *testing.T) {
+func TestErrorHasExitCodeAndHidesToken(t *testing.T) {
 	s := fake(t, `echo answer; head -c 3000 /dev/zero | tr '\0' x >&2; echo why >&2; exit 7`)
 	out, err := s.Run(t.Context(), nil, "exec", "board1", "--token", "pic1.secret")
 	var failed *Error
 	if !errors.As(err, &failed) || failed.Code != 7 || out != "answer\n" || len(failed.Stderr) != 3004 {
-		t.Fatalf("%q, %v", out, err)
+		t.Fatalf("Run() = %q, %v, want the answer, exit code 7 and 3004 bytes of stderr", out, err)
 	}
 	text := err.Error()
 	if !strings.HasPrefix(text, "lab exec board1 --token …: exit code 7: x") {
@@ -70,8 +70,8 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// What the script has started ends with the caller's patience, and the error says that it was that.
-func TestCallerGivesUp(t *testing.T) {
+// Canceling the context also kills what the script has started, and the error names the cancellation.
+func TestCancelKillsTheScriptsChildren(t *testing.T) {
 	pipe := filepath.Join(t.TempDir(), "pipe")
 	s := fake(t, `mkfifo "$1"; sleep 1000 & echo $! >"$1"; wait`)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -92,7 +92,7 @@ func TestCallerGivesUp(t *testing.T) {
 	}
 	cancel()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
-		t.Errorf("%v, want that it was cancelled", err)
+		t.Errorf("Run() = %v, want context.Canceled", err)
 	}
 	runtest.Eventually(t, "the end of the script's child", func() string {
 		state, err := os.ReadFile("/proc/" + strings.TrimSpace(string(child)) + "/stat")
@@ -103,7 +103,7 @@ func TestCallerGivesUp(t *testing.T) {
 	})
 }
 
-func TestOrphaned(t *testing.T) {
+func TestLabOfADeadProcessIsOrphaned(t *testing.T) {
 	gone := exec.Command("true")
 	if err := gone.Run(); err != nil {
 		t.Fatal(err)

@@ -47,7 +47,7 @@ func (r *releases) testARM(t *testing.T, a armBoard) {
 	c.runs(b, "web")
 }
 
-// alone: what the program does without a cluster.
+// alone checks the commands that need no cluster.
 func (c *cluster) alone(b *lab.Board, a armBoard, piccolo []string) {
 	c.t.Helper()
 	expect(c.t, "version", b.Exec(append(piccolo, "version")...), "piccolo "+testVersion+" linux/"+a.platform.Arch)

@@ -73,8 +73,7 @@ func (c *cluster) node(b *lab.Board) (topology.Node, error) {
 	return topology.Node{}, fmt.Errorf("no node %s among %d", b.Name, len(nodes))
 }
 
-// ready waits until the master says that the board's node is Ready, and that
-// it has heard from it since.
+// ready waits until the master reports the board's node as Ready, and has had new contact with it.
 func (c *cluster) ready(b *lab.Board, since time.Time, deadline time.Duration) (n topology.Node) {
 	c.t.Helper()
 	c.Eventually(deadline, b.Name+" is Ready", func() (err error) {

@@ -196,7 +196,7 @@ func TestInstallIsWhatTheServiceStarts(t *testing.T) {
 	}
 }
 
-// A configuration that nobody touched goes with the rest.
+// An unedited configuration is removed too.
 func TestUninstallRemovesTemplate(t *testing.T) {
 	dir, root := tree(t, "amd64"), t.TempDir()
 	for _, args := range [][]string{{}, {"--uninstall"}} {
@@ -322,8 +322,7 @@ func TestInstallRefusals(t *testing.T) {
 	}
 }
 
-// TestNamedPagesAreInstalled: a board has every page to which the program and its service
-// send people, where they say.
+// Every page to which the program or its service refers is installed at the stated path.
 func TestNamedPagesAreInstalled(t *testing.T) {
 	named := 0
 	page := regexp.MustCompile(`/usr/local/share/piccolo/([a-z/-]+\.md)`)
@@ -372,7 +371,7 @@ func TestInstallOpensOlderNetworks(t *testing.T) {
 		var got struct{ Options values }
 		text, _ := os.ReadFile(path(name))
 		if err := json.Unmarshal(text, &got); err != nil || fmt.Sprint(got.Options) != n.want {
-			t.Errorf("%s: %v: %s", name, err, text)
+			t.Errorf("network %s = %s (%v), want the options %s", name, text, err, n.want)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func compareLimits(t *testing.T, src sourceImporter, file string) {
 		stated, _ := strconv.ParseInt(strings.ReplaceAll(m[1], ",", ""), 10, 64)
 		pkg, err := src.Import(modulePrefix + m[3])
 		if err != nil {
-			t.Errorf("%s: %v", row, err)
+			t.Errorf("check the row %s: %v", row, err)
 			continue
 		}
 		got, err := types.Eval(src.files, pkg, token.NoPos, m[4])

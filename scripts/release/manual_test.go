@@ -21,8 +21,8 @@ func slug(text string) string {
 	return strings.ReplaceAll(text, " ", "-")
 }
 
-// TestManualLinks: each link between the pages leads to a page that is there, and to a heading of it.
-func TestManualLinks(t *testing.T) {
+// The page and the heading of each link between the pages exist.
+func TestManualLinksResolve(t *testing.T) {
 	root := filepath.Join("..", "..")
 	var pages []string
 	for _, pattern := range []string{"README.md", "docs/*.md", "docs/reference/*.md", "docs/dev/*.md", "docs/examples/*.md", "docs/examples/*/*.md", "*/DESIGN.md", "*/*/DESIGN.md", "*/*/*/DESIGN.md"} {

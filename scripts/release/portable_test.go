@@ -33,7 +33,7 @@ func TestProgramIsPortable(t *testing.T) {
 			}
 			config := types.Config{
 				Importer: p, Sizes: types.SizesFor("gc", arch), IgnoreFuncBodies: !strings.HasPrefix(p.ImportPath, "piccolo.io/"),
-				Error: func(err error) { t.Errorf("%s/%s: %v", system, arch, err) },
+				Error: func(err error) { t.Errorf("type check for %s/%s: %v", system, arch, err) },
 			}
 			var info types.Info
 			if !config.IgnoreFuncBodies && p.ImportPath != "piccolo.io/piccolo/node/host/disk" {

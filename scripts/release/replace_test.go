@@ -72,7 +72,7 @@ func TestInstallSyncsBeforeItRenames(t *testing.T) {
 
 // After a failed upgrade and a power cut the older tree's installer works: on a card that
 // is nearly full, with a clock before both releases, and without the program that failed.
-func TestInstallGoesBack(t *testing.T) {
+func TestInstallRollsBack(t *testing.T) {
 	root, ran := t.TempDir(), filepath.Join(t.TempDir(), "ran")
 	old := unpacked(t, releasetest.Options{Version: "v1", Time: time.Now().Add(time.Hour)})
 	installer(unpacked(t, releasetest.Options{Version: "v2", Time: time.Now().Add(2 * time.Hour), Files: map[string][]byte{
@@ -87,7 +87,7 @@ func TestInstallGoesBack(t *testing.T) {
 		t.Error("the installer has run the program that it replaces")
 	}
 
-	// Also the unit that only the newer release had goes; somebody's own stays.
+	// The unit that only the newer release had is removed too. The user's own unit stays.
 	const theirs = "etc/systemd/system/piccolo-backup.service"
 	write(t, filepath.Join(root, theirs), "[Service]\n", 0o644)
 	installer(old, root, nil, "--uninstall").must(t)

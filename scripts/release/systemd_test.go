@@ -111,7 +111,7 @@ func (c *cluster) clock() {
 	b.WriteFile(dropIn, "[Service]\nExecStartPre=/usr/bin/perl /srv/adjtimex.pl\n")
 	b.Exec("systemctl", "daemon-reload")
 	if _, err := b.TryExec(c.t.Context(), "systemctl", "restart", "piccolo"); err != nil {
-		c.t.Errorf("%v: %s", err, b.Exec("journalctl", "--no-pager", "--namespace", "+piccolo", "-u", "piccolo", "-n", "5"))
+		c.t.Errorf("restart the service: %v: %s", err, b.Exec("journalctl", "--no-pager", "--namespace", "+piccolo", "-u", "piccolo", "-n", "5"))
 	}
 	b.Exec("rm", dropIn)
 	b.Exec("systemctl", "daemon-reload")
@@ -206,7 +206,7 @@ services:
 	c.master.Exec("piccolo", "app", "rm", "checked")
 }
 
-// killed: systemd starts a daemon that dies again.
+// killed checks that systemd restarts a daemon that dies.
 func (c *cluster) killed() {
 	c.t.Helper()
 	b := c.Board(2)
@@ -216,7 +216,7 @@ func (c *cluster) killed() {
 	c.t.Logf("kill -9: Ready again after %v", c.ready(b, at, 30*time.Second).StatusSince.Sub(at).Round(time.Millisecond))
 }
 
-// hung: a daemon whose loops stand still is killed by systemd's watchdog.
+// hung checks that systemd's watchdog kills a daemon whose loops are stuck.
 func (c *cluster) hung() {
 	c.t.Helper()
 	b := c.Board(2)
@@ -227,7 +227,7 @@ func (c *cluster) hung() {
 	expect(c.t, "journal", b.Exec("journalctl", "--no-pager", "--namespace", "+piccolo", "-u", "piccolo"), "Watchdog timeout")
 }
 
-// stopped: containers belong to Podman and go on without the service, and nobody starts them elsewhere while that restarts.
+// stopped checks that containers keep running without the service, and are not started elsewhere while it restarts.
 func (c *cluster) stopped() {
 	c.t.Helper()
 	b := c.Board(2)
@@ -266,7 +266,7 @@ services:
 	c.master.Exec("piccolo", "app", "rm", "pair")
 }
 
-// newer: on the data of a newer release the service ends once, with a message, and is not started again and again.
+// newer checks that the service exits with a message on the data of a newer release, and is not restarted.
 func (c *cluster) newer() {
 	c.t.Helper()
 	b := c.Board(2)
@@ -297,7 +297,7 @@ func (c *cluster) replaced() {
 	})
 }
 
-// unmounted: a board whose containers belong on a disk that is not there begins nothing without it, and goes on by itself.
+// unmounted checks that a board starts nothing while its containers' disk is missing, and resumes by itself.
 func (c *cluster) unmounted() {
 	c.t.Helper()
 	b := c.Board(2)
@@ -345,8 +345,8 @@ func (c *cluster) trixie(tarball string) {
 	c.runs(b, "sensor")
 }
 
-// uninstalled: the program goes, the identity stays until it is purged, and
-// installing again brings the same node back.
+// uninstalled checks that the program is removed, the identity stays until it is purged, and a reinstall restores the
+// same node.
 func (c *cluster) uninstalled(tarball string) {
 	c.t.Helper()
 	b := c.Board(2)

@@ -9,9 +9,8 @@ import (
 	"piccolo.io/piccolo/node/host/unit"
 )
 
-// TestUninstallOfAMember: the cluster is not told by the removal, so a person
-// is.
-func TestUninstallOfAMember(t *testing.T) {
+// Uninstalling does not notify the cluster, so the script shows the user how to remove the node.
+func TestUninstallSuggestsNodeRm(t *testing.T) {
 	const (
 		sub    = "the cluster still lists this node: if the board will not return, run piccolo node rm board7 on a master"
 		master = "any other masters still list this node: if the board will not return, run piccolo node rm board7 on one of them"
@@ -19,7 +18,7 @@ func TestUninstallOfAMember(t *testing.T) {
 	for _, test := range []struct {
 		name, text string
 		args       []string
-		told       string
+		hint       string
 	}{
 		{"sub", "{\n  \"version\": 1,\n  \"id\": \"n-1\",\n  \"name\": \"board7\",\n  \"role\": \"sub\"\n}\n", nil, sub},
 		{"sub, purged", "{\n  \"name\": \"board7\",\n  \"role\": \"sub\"\n}\n", []string{"--purge"}, sub},
@@ -35,8 +34,8 @@ func TestUninstallOfAMember(t *testing.T) {
 				write(t, filepath.Join(root, "var/lib/piccolo/node.json"), test.text, 0o600)
 			}
 			said := command{env: env, args: append(append(script, "--uninstall"), test.args...)}.must(t)
-			if strings.Contains(said, "piccolo node rm") != (test.told != "") || !strings.Contains(said, test.told) {
-				t.Errorf("%s", said)
+			if strings.Contains(said, "piccolo node rm") != (test.hint != "") || !strings.Contains(said, test.hint) {
+				t.Errorf("output = %q, want the hint %q", said, test.hint)
 			}
 		})
 	}

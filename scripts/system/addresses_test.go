@@ -64,9 +64,9 @@ func (c *cluster) attached(b *lab.Board) {
 	})
 }
 
-// TestAddresses: boards join without an address, and every one of them may get
+// TestNodesMayChangeAddress: boards join without an address, and every one of them may get
 // another address at any time; a node is its key.
-func TestAddresses(t *testing.T) {
+func TestNodesMayChangeAddress(t *testing.T) {
 	t.Parallel()
 	c := startAnywhere(t, lab.Up(t, 3, lab.Options{}))
 	first, second, third := c.Board(1), c.Board(2), c.Board(3)

@@ -179,8 +179,8 @@ func (c *cluster) appHeals() {
 	})
 }
 
-// appMoves: a board that dies loses its replica to another, keeps what is bound
-// to it, and is given nothing twice when it is back.
+// appMoves checks that a dead board's replica moves, that its bound instances stay, and that nothing runs twice after
+// its return.
 func (c *cluster) appMoves() {
 	at := c.where("shop", "web")
 	i := slices.IndexFunc(at, func(name string) bool { return name != c.Board(1).Name })
@@ -233,8 +233,7 @@ func (c *cluster) appUpdates() {
 	c.piccolo(c.Board(1), ok("revision 4, 7 of 7"), "app rollback shop 2")
 }
 
-// badUpdate: a version that fails goes away by itself, and the good one has
-// served all the time.
+// badUpdate checks that a failing version is rolled back while the previous one keeps serving.
 func (c *cluster) badUpdate() {
 	good := c.settled(7)
 	bad := strings.Replace(shop, "image: localhost/web:1", "image: localhost/web:1\n    entrypoint: [/app, worker, -exit-after, 100ms, -exit-code, '3']", 1)
@@ -269,7 +268,7 @@ func (c *cluster) appEnds() {
 		return nil
 	})
 	if got := c.Board(2).Exec("podman", "ps", "--filter", "name=mine", "--format", "{{.Names}}"); !strings.Contains(got, "mine") {
-		c.t.Errorf("a container of somebody else's is gone: %q", got)
+		c.t.Errorf("the container that Piccolo does not manage is gone: %q", got)
 	}
 	c.piccolo(c.Board(1), fails(3, `app "shop" not found`), "app show shop")
 }

@@ -87,7 +87,7 @@ func (v *vault) host(script string, args ...string) string {
 	c.Dir = v.dir
 	out, err := c.CombinedOutput()
 	if err != nil {
-		v.t.Fatalf("%s: %v: %s", script, err, out)
+		v.t.Fatalf("the script %s failed: %v: %s", script, err, out)
 	}
 	return strings.TrimSpace(string(out))
 }

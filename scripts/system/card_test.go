@@ -244,7 +244,7 @@ func TestCardRefused(t *testing.T) {
 		"--key":            `KEY=` + releasetest.NewKey(t).Public + ` card bootfs`,
 	} {
 		if o := d.shell(line); o.Code != 2 || !strings.Contains(o.Err, want) {
-			t.Errorf("%s: %+v", want, o)
+			t.Errorf("result = %+v, want exit code 2 and the error %q", o, want)
 		}
 	}
 	if left := d.must("piccolo token ls; ls bootfs"); strings.Contains(left, "card for") || strings.Contains(left, "piccolo-firstboot") {

@@ -164,7 +164,7 @@ func (c *children) reconnect() {
 	c.serves("one", c.barn, c.farm)
 	c.deployOn(c.farm, own, ok("is up to date"))
 	c.piccolo(c.farm, ok(`Reboot +at 0 4 \* \* sun \(Europe/Berlin\)`), "topology show")
-	c.hears(c.hook, ready, "cluster farm: board3: is the third board")
+	c.awaitMessage(c.hook, ready, "cluster farm: board3: is the third board")
 	c.piccolo(c.farm, ok("Rule/parent/third"), "alert ls -o json")
 }
 
@@ -174,7 +174,7 @@ func (c *children) update() {
 	c.deployShop("retrun 200 two")
 	c.prints("cluster app ls", "barn +newest +RolledBack")
 	c.shows(c.hq, "cluster app ls", "farm +older +Running +the update stopped because it failed on barn")
-	c.hears(c.hook, ready, "app shop: the update stopped because it failed on barn")
+	c.awaitMessage(c.hook, ready, "app shop: the update stopped because it failed on barn")
 	c.same(before, c.running(c.farm))
 	c.serves("one", c.barn, c.farm)
 
@@ -188,7 +188,7 @@ func (c *children) update() {
 func (c *children) cutPower() {
 	const lost = `"message":"child cluster farm is not connected"`
 	c.farm.PowerCut()
-	c.hears(c.hook, 7*time.Minute, lost)
+	c.awaitMessage(c.hook, 7*time.Minute, lost)
 	if n := count(c.hook, lost); n != 1 {
 		c.t.Errorf("%d notifications", n)
 	}

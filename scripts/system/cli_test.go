@@ -47,7 +47,7 @@ func TestCommandLine(t *testing.T) {
 	c.chapter("damaged data", damaged)
 	for _, b := range c.Boards()[:3] {
 		if console := b.Console(); strings.Contains(console, "panic:") || strings.Contains(console, "DATA RACE") {
-			t.Errorf("%s:\n%s", b.Name, console)
+			t.Errorf("the console of %s shows a panic or a data race:\n%s", b.Name, console)
 		}
 	}
 }
@@ -104,7 +104,7 @@ func reading(c *cluster) {
 	c.piccolo(c.Board(2), ok(`as of`, `board1 +master`, `board3 +sub`), "node ls")
 	c.piccolo(c.Board(2), ok(`This node +board2 \(sub`, `master +10.77.0.11:7443`), "status")
 	if got := master.Exec("piccolo", "status"); strings.Contains(got, "\x1b") {
-		c.t.Errorf("colour where nobody looks: %q", got)
+		c.t.Errorf("the output has colors without a terminal: %q", got)
 	}
 }
 
@@ -219,12 +219,10 @@ func elsewhere(c *cluster) {
 	type_(fails(5, "cannot connect to the piccolo daemon"), "", "status")
 }
 
-// idle measures what a cluster that nobody touches writes to its cards:
-// nothing, although every node's heart beats. A busy machine may raise or clear
-// a warning meanwhile, the lease of a daemon that was restarted runs out, what
-// happened before goes to the store up to a minute later, and subs write what they
-// keep for others up to ten minutes after a change, which are worth a write; then the
-// next half minute is looked at.
+// idle checks that an idle cluster writes nothing to its cards, despite the heartbeats. Some writes are legitimate: a
+// busy machine may raise or clear a warning, a restarted daemon's lease expires, events reach the store up to a minute
+// late, and subs save what they keep for others up to ten minutes after a change. After a write, idle therefore
+// measures the next half minute.
 func idle(c *cluster) {
 	const window, tries = 30 * time.Second, 6
 	boards := c.Boards()[:3]
@@ -275,7 +273,7 @@ func (c *cluster) storeWrites() string {
 	metrics := c.Board(1).Exec("curl", "-sS", "--unix-socket", "/run/piccolo/piccolo.sock", "http://p/metrics")
 	lines := regexp.MustCompile(`(?m)^etcd_(debugging_mvcc_current_revision|server_proposals_applied_total|disk_backend_commit_duration_seconds_count) .*$`).FindAllString(metrics, -1)
 	if len(lines) != 3 {
-		c.t.Fatalf("the metrics do not tell what the store wrote: %q", lines)
+		c.t.Fatalf("the metrics do not report what the store wrote: %q", lines)
 	}
 	return strings.Join(lines, ", ")
 }

@@ -246,8 +246,8 @@ func (c *cluster) piccolo(b *lab.Board, want expectation, words string) lab.Outp
 	return c.expect(b, want, append([]string{"piccolo"}, strings.Fields(words)...)...)
 }
 
-// shows waits until a piccolo command succeeds and says all of this: what one part of
-// a daemon tells, another may know a moment later.
+// shows waits until a piccolo command succeeds and prints all of the given texts. It waits because a daemon's
+// components learn of a change at different times.
 func (c *cluster) shows(b *lab.Board, words string, says ...string) {
 	c.t.Helper()
 	c.Eventually(ready, fmt.Sprintf("%s: piccolo %s says %q", b.Name, words, says), func() error {
@@ -282,7 +282,7 @@ func set(field, value string) func(string) string {
 	}
 }
 
-// confirmed is nil when the node obeys the newest plan there is for it.
+// confirmed returns nil once the node has applied its newest plan.
 func (c *cluster) confirmed(b *lab.Board) error {
 	n, err := c.find(b)
 	if err == nil && (n.PlanRevision == 0 || n.PlanRevision != n.AppliedRevision) {
@@ -341,8 +341,8 @@ func count(in *channeltest.Inbox, text string) int {
 	return strings.Count(strings.Join(in.All(), "\n"), text)
 }
 
-// hears waits until an inbox has a text.
-func (c *cluster) hears(in *channeltest.Inbox, deadline time.Duration, text string) {
+// awaitMessage waits until an inbox has a text.
+func (c *cluster) awaitMessage(in *channeltest.Inbox, deadline time.Duration, text string) {
 	c.t.Helper()
 	c.Eventually(deadline, "a message with "+text, func() error {
 		if count(in, text) == 0 {

@@ -22,9 +22,9 @@ configs:
   greeting: {content: REVISION}
 `
 
-// TestClusters: a cluster on a mobile link joins a parent, which sees it, asks it and gives it an app. Each goes on alone
-// while their link is down.
-func TestClusters(t *testing.T) {
+// A cluster on a mobile link joins a parent, which lists it, queries it and deploys an app to it. Both keep working
+// while the link is down.
+func TestChildJoinsParent(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 3, lab.Options{}), 1)
 	hq, barn, shed := c.Board(1), c.Board(2), c.Board(3)

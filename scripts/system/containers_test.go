@@ -33,7 +33,7 @@ func TestContainers(t *testing.T) {
 		b.Exec("curl", "-sS", "-X", "POST", "http://127.0.0.1:8080/healthz?state=bad")
 		w.container(ready, b, "web", "unhealthy", func(k workload.Container) bool { return k.Health == "unhealthy" })
 	})
-	c.chapter("figures", func(c *cluster) {
+	c.chapter("metrics", func(c *cluster) {
 		c.piccolo(c.Board(1), ok(`board2 +sensor .*\d%.* ([KM]iB|bytes)`, `board3 +sensor .*\d%.* ([KM]iB|bytes)`, `8080→8080/tcp`), "ps --stats")
 		c.piccolo(c.Board(1), ok(`"memory_bytes": \d{5,}`, `"node_name": "board3"`), "ps board3 --stats -o json")
 		c.piccolo(c.Board(2), ok(`sensor`, `as of`), "ps")

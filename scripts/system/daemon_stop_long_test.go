@@ -8,9 +8,9 @@ import (
 	"piccolo.io/piccolo/scripts/lab"
 )
 
-// TestDaemonStop: a container that answers is not replaced while its daemon is stopped. It is once
+// TestDaemonStopKeepsContainers: a container that answers is not replaced while its daemon is stopped. It is once
 // its board goes silent, and as the older copy it stays when the board returns.
-func TestDaemonStop(t *testing.T) {
+func TestDaemonStopKeepsContainers(t *testing.T) {
 	c := &cluster{Lab: lab.Up(t, 2, lab.Options{Base: "trixie"}), t: t}
 	for _, b := range c.Boards() {
 		b.Do("systemctl", "is-system-running", "--wait")

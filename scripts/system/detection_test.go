@@ -71,8 +71,7 @@ func (c *cluster) nobodyLost(w *watching, d time.Duration, but ...*lab.Board) {
 	})
 }
 
-// degraded waits until a node is shown with a broken link, and the alert stands,
-// or neither.
+// degraded waits until a node is shown with a broken link and the alert is active, or until neither is true.
 func (c *cluster) degraded(b *lab.Board, link topology.Link, want bool) {
 	c.t.Helper()
 	c.Eventually(ready, fmt.Sprintf("%s is degraded: %v", b.Name, want), func() error {

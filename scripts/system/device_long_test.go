@@ -103,7 +103,7 @@ func (d diskLab) commits() postgres.Server {
 		const report = `piccolo ps; piccolo volume show pg/data; ps -eo pid,stat,wchan:25,args | grep postgres
 			podman logs --tail 25 $(podman ps -aq --filter label=io.piccolo.app=pg) 2>&1
 			journalctl --namespace '*' -o short -u piccolo -u 'piccolo-disk*' --lines=30`
-		d.t.Fatalf("%v\n%s", err, d.Board(1).Do("sh", "-c", report).Out)
+		d.t.Fatalf("%v\nthe board's state and logs:\n%s", err, d.Board(1).Do("sh", "-c", report).Out)
 	}
 	return last.Server
 }

@@ -12,10 +12,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestDiskFull: the disk of a lone master, of a follower and of the leader of three,
-// then of one of three that starts, which what the others write would end. Nothing is lost, reading goes on, and nobody has to do
-// anything when there is space again.
-func TestDiskFull(t *testing.T) {
+// TestFullDiskLosesNothing fills the disk of a lone master, of a follower, of the leader of three, and of a starting master that
+// the others' writes would crash. Nothing is lost, reads keep working, and the masters recover by themselves once
+// there is space.
+func TestFullDiskLosesNothing(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 3, lab.Options{}), 1)
 	first, second, third := c.Board(1), c.Board(2), c.Board(3)
@@ -57,8 +57,8 @@ func TestDiskFull(t *testing.T) {
 	c.write(third, first, "by-the-third")
 }
 
-// fullWhileItRuns: every master knows it, what comes through the others is
-// written, and the agent of the full one stays where it is.
+// fullWhileItRuns checks that every master knows of the full disk, that writes through the others succeed, and that
+// the full master's agent stays where it is.
 func (c *cluster) fullWhileItRuns(full *lab.Board, others ...*lab.Board) {
 	c.t.Helper()
 	isFull := string(topology.StatusNotReady) + ": " + string(topology.ReasonDiskPressure)

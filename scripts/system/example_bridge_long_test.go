@@ -53,7 +53,7 @@ HUB=10.77.0.11 SITE=farm piccolo --cluster farm deploy`)
 	for _, d := range directions { // the brokers have not noticed the outage yet
 		subscribed, published := client(d.to, "", "mosquitto_sub -c -i reader -E -t "+d.received), client(d.from, messages.String(), "mosquitto_pub -l -t "+d.sent)
 		if subscribed.Code != 0 || published.Code != 0 {
-			t.Fatalf("%+v, %+v", subscribed, published)
+			t.Fatalf("subscriber = %+v, publisher = %+v, want exit code 0 from both", subscribed, published)
 		}
 	}
 	link("0")

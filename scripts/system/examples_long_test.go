@@ -53,7 +53,7 @@ func onHost(t testing.TB, program string, args ...string) string {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("%s: %v\n%s", program, err, stderr.String())
+		t.Fatalf("the program %s failed: %v\n%s", program, err, stderr.String())
 	}
 	return strings.TrimSpace(string(out))
 }

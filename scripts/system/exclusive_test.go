@@ -204,7 +204,7 @@ func exclusiveLeader(c *cluster) {
 	c.states(ready, isReady, c.Boards()...)
 }
 
-// exclusiveDrain: what moves because a person wants it stops first, and moves at once then.
+// exclusiveDrain checks that a drained instance stops first, and then moves at once.
 func exclusiveDrain(c *cluster) {
 	c.piccolo(c.Board(1), ok(), "node maintenance board4")
 	c.onlyOn(c.Boards()[4:]...)

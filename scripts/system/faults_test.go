@@ -38,7 +38,7 @@ func unplugged(c *cluster) {
 	w, b := c.watch("node"), c.Board(3)
 	b.Unplug()
 	w.state(lossTime, b, isUnreachable)
-	// Its own user is told, and when it was.
+	// The board reports it to its local user, with the time.
 	c.Eventually(ready, "board3 knows that it is alone", func() error {
 		got := b.Do("piccolo", "status")
 		if got.Code != 0 || !strings.Contains(got.Out, "Offline for") || !strings.Contains(got.Err, "as of 2") {

@@ -101,7 +101,7 @@ func (h *hours) remember() {
 	}
 }
 
-// known is what the master tells of the three hours.
+// known is what the master reports about the three hours.
 func (h *hours) known() []api.Event {
 	h.t.Helper()
 	all, err := h.master.Events(h.t.Context(), api.EventQuery{Node: h.b.Name, Limit: api.MaxEvents})
@@ -130,8 +130,7 @@ func (h *hours) part(after int) int {
 	return len(got)
 }
 
-// complete says what is wrong with what the master tells: each entry is there once,
-// in order and with its time, or a gap counts it.
+// complete returns an error unless each entry is reported once, in order and with its time, or is counted in a gap.
 func (h *hours) complete(got []api.Event) error {
 	there := map[uint64]api.Event{}
 	var last, from, to, counted, missing uint64
@@ -150,7 +149,7 @@ func (h *hours) complete(got []api.Event) error {
 		e, ok := there[m.Sequence]
 		switch {
 		case ok && (!e.At.Equal(m.At) || !strings.HasSuffix(e.Message, m.Message)):
-			return fmt.Errorf("entry %d of %s is told as of %s: %s", m.Sequence, m.At, e.At, e.Message)
+			return fmt.Errorf("entry %d of %s is reported with the time %s: %s", m.Sequence, m.At, e.At, e.Message)
 		case !ok && (m.Sequence < from || m.Sequence > to):
 			return fmt.Errorf("entry %d of %d to %d is missing; the gap is from %d to %d", m.Sequence, h.made[0].Sequence, last, from, to)
 		case !ok:

@@ -22,9 +22,9 @@ func testImages(t *testing.T, base string) {
 	c.chapter("push", (*cluster).imagePush)
 	c.chapter("run", (*cluster).imageRuns)
 	c.chapter("again", (*cluster).imageChanges)
-	c.chapter("damage", (*cluster).imageMends)
-	c.chapter("masters", (*cluster).imageOutlives)
-	c.chapter("end", (*cluster).imageEnds)
+	c.chapter("damage", (*cluster).imageIsRepaired)
+	c.chapter("masters", (*cluster).imageSurvivesMaster)
+	c.chapter("end", (*cluster).imageIsPruned)
 }
 
 const imageApp = `
@@ -113,9 +113,8 @@ func (c *cluster) allRun(what string, want func(image string) bool) {
 	})
 }
 
-// imageMends: an image that a power cut has left damaged on a board's disk comes
-// again, also where its layer is another's too.
-func (c *cluster) imageMends() {
+// imageIsRepaired checks that an image damaged by a power cut is fetched again, even if it shares its layer with another.
+func (c *cluster) imageIsRepaired() {
 	b := c.Board(2)
 	b.Exec("sh", "-c", `dir=$(podman image inspect $(podman images -q | head -1) --format '{{index .GraphDriver.Data "UpperDir"}}') && podman rm -f $(podman ps -q) && rm -rf "${dir%/diff}"`)
 	c.Eventually(ready, "board2 runs the app again", func() error {
@@ -127,9 +126,9 @@ func (c *cluster) imageMends() {
 	})
 }
 
-// imageOutlives: every master has the image, so that the loss of the one that took
-// it loses nothing: a new board gets it from the others.
-func (c *cluster) imageOutlives() {
+// imageSurvivesMaster checks that every master has the image, so that a new board gets it after the loss of the master that
+// received it.
+func (c *cluster) imageSurvivesMaster() {
 	all := c.Boards()
 	c.promoted(all[:3]...)
 	c.Eventually(ready, "the masters have the image", func() error {
@@ -158,8 +157,8 @@ func (c *cluster) imageOutlives() {
 	c.states(ready, isReady, all...)
 }
 
-// imageEnds: what nothing uses goes.
-func (c *cluster) imageEnds() {
+// imageIsPruned checks that unused images are removed.
+func (c *cluster) imageIsPruned() {
 	c.piccolo(c.Board(1), ok(), "app rm shop")
 	c.Eventually(soon, "its containers are gone", func() error {
 		if got := c.running(c.Boards()...); len(got) > 0 {

@@ -88,7 +88,7 @@ func strangeRequests(c *cluster) {
 	c.piccolo(master, ok("3 Ready"), "status")
 }
 
-// fullDisk fills the data disks of a joining board and of a sub. TestDiskFull covers masters.
+// fullDisk fills the data disks of a joining board and of a sub. TestFullDiskLosesNothing covers masters.
 func fullDisk(c *cluster) {
 	sub, stranger := c.Board(3), c.Board(4)
 	line, err := c.joinLine()

@@ -233,7 +233,7 @@ func (b *backend) cutDatabasePower() {
 	}
 	b.t.Logf("power cut: a new connection was refused after %.1f s", time.Since(asked).Seconds())
 	b.shows(b.Board(1), "status", databaseDown)
-	b.hears(b.webhook, ready, databaseDown)
+	b.awaitMessage(b.webhook, ready, databaseDown)
 	b.t.Logf("power cut: the webhook had the alert within %.1f s", time.Since(began).Seconds())
 
 	board.Start()

@@ -40,9 +40,8 @@ func (c *cluster) catchesUp(cutOff, changed *lab.Board) {
 	})
 }
 
-// TestMasters: three of them, of which each is lost in another way, and a sub
-// that moves from one to the other and is Ready all the time.
-func TestMasters(t *testing.T) {
+// TestSubSurvivesLostMasters loses each of three masters in a different way. A sub switches between them and stays Ready.
+func TestSubSurvivesLostMasters(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 4, lab.Options{}), 1)
 	first, second, third, sub := c.Board(1), c.Board(2), c.Board(3), c.Board(4)
@@ -117,9 +116,9 @@ func (c *cluster) replaced(lost, heir *lab.Board) {
 	c.piccolo(first, ok(), "node promote "+heir.Name)
 	c.Eventually(time.Minute, heir.Name+" votes", func() error {
 		n, err := c.api(first).Node(c.t.Context(), heir.Name)
-		// The store may give it a vote before its agent has attached again, and told its port.
+		// The store may give it a vote before its agent has reattached and reported its port.
 		if err == nil && (n.Value.Seat != topology.SeatVoter || n.Value.Status != topology.StatusReady || n.Value.APIPort == 0) {
-			err = fmt.Errorf("its seat is %q, its port %d, it is %s", n.Value.Seat, n.Value.APIPort, state(n.Value))
+			err = fmt.Errorf("its membership is %q, its port %d, it is %s", n.Value.Seat, n.Value.APIPort, state(n.Value))
 		}
 		return err
 	})

@@ -105,8 +105,8 @@ services:
 volumes: {pages: {}}
 `
 
-// removedAway: a board is told when it comes back. What runs on it goes by the rule for
-// a time without masters, its data stay, and it is told how it can join again.
+// removedAway checks that a board learns of its removal when it returns. Its containers follow the rule for running
+// without masters, its data stays, and it shows how to join again.
 func removedAway(c *cluster) {
 	master, b := c.Board(1), c.Board(3)
 	b.Containers(0)

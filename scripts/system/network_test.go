@@ -39,8 +39,8 @@ services:
 // sharedAddress is one of the lab's LAN that no board has.
 const sharedAddress = "10.77.0.50"
 
-// TestNetworkOfBoards: services that run apart find each other by name, and people find them at every board, while boards,
-// masters and daemons go and come back.
+// Services on different boards find each other by name, and clients reach them through every board, while boards,
+// masters and daemons fail and return.
 func TestNetworkOfBoards(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 3, lab.Options{}), 3)
@@ -125,7 +125,7 @@ func (c *cluster) answersForHost() {
 	}
 }
 
-// relaysAroundCuts: two boards that do not reach each other speak by way of the third one.
+// relaysAroundCuts checks that two boards without a direct link communicate through the third.
 func (c *cluster) relaysAroundCuts() {
 	shown := c.piccolo(c.Board(1), ok(), "network show street/web").Out
 	at := regexp.MustCompile(`board3 +(10\.[0-9.]+)`).FindStringSubmatch(shown)
@@ -145,7 +145,7 @@ func (c *cluster) relaysAroundCuts() {
 	c.asked("bad=0 .*by=2")
 }
 
-// refusesNetworks: what cannot be is refused before anything changes.
+// refusesNetworks checks that invalid requests are rejected before anything changes.
 func (c *cluster) refusesNetworks() {
 	before := c.running(c.Boards()...)
 	second := strings.NewReplacer("name: street", "name: second", "street.example", "second.example").Replace(street)
@@ -176,7 +176,7 @@ func (c *cluster) addressMoves() {
 	c.states(ready, isReady, c.Boards()...)
 	c.asked("bad=0 .*by=2")
 	c.piccolo(c.Board(1), ok(), "address rm "+sharedAddress)
-	c.Eventually(ready, "nobody has the address", func() error {
+	c.Eventually(ready, "no board has the address", func() error {
 		if got := c.Switch().Do("curl", "-sS", "--max-time", "1", "http://"+sharedAddress+":8000/"); got.Code == 0 {
 			return fmt.Errorf("it answers: %s", got.Out)
 		}
@@ -212,9 +212,8 @@ func (c *cluster) networkWithoutDaemons() {
 	c.asked("bad=0 .*by=2")
 }
 
-// TestBehindRouters: boards that nobody reaches from outside, at two places, are members like others, and reach each other
-// directly.
-func TestBehindRouters(t *testing.T) {
+// Boards at two sites that accept no incoming connections are ordinary members, and reach each other directly.
+func TestNodesConnectBehindNAT(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 3, lab.Options{}), 1)
 	defer c.explainNetwork()

@@ -36,9 +36,9 @@ secrets: {password: {external: true}}
 configs: {site: {external: true}}
 `
 
-// TestOffline: two subs lose their only master, one of them its power as well, and
+// TestSubsWorkOffline: two subs lose their only master, one of them its power as well, and
 // all of it comes back.
-func TestOffline(t *testing.T) {
+func TestSubsWorkOffline(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 3, lab.Options{}), 3)
 	c.Board(2).Containers(0)
@@ -61,7 +61,7 @@ func TestOffline(t *testing.T) {
 	c.chapter("island", (*cluster).island)
 }
 
-// secretStays: nobody who may look finds what is secret.
+// secretStays checks that read access does not reveal the secret.
 func (c *cluster) secretStays() {
 	b := c.Board(2)
 	places := map[string]string{"podman inspect": b.Exec("sh", "-c", "podman inspect $(podman ps -aq)"), "the log": b.Console() + c.Board(1).Console()}
@@ -85,7 +85,7 @@ services:
     deploy: {placement: {constraints: [node.hostname==board3]}}
 `
 
-// stopsAfter: what must not run for long on its own ends, and nothing else does.
+// stopsAfter checks that only the containers with a limit on their time without a master stop.
 func (c *cluster) stopsAfter() {
 	b := c.Board(3)
 	before := c.running(b)
@@ -177,9 +177,8 @@ func (c *cluster) began(b *lab.Board, name string) time.Time {
 	return time.Unix(0, ns)
 }
 
-// actLocally stops an app on the board itself, over a restart of the daemon. The
-// clock is still wrong, first in 1970 and then an hour ahead, and nobody there knows
-// the time.
+// actLocally stops an app on the board itself, across a restart of the daemon. The clock is still wrong, first in 1970
+// and then an hour ahead, and the board has no source of time.
 func (c *cluster) actLocally() {
 	b := c.Board(2)
 	c.piccolo(b, ok(), "app stop tunnel")
@@ -188,7 +187,7 @@ func (c *cluster) actLocally() {
 	b.Kill(lab.Piccolo)
 	c.runAt(b, time.Now().Add(time.Hour))
 	c.offline(b)
-	c.Eventually(soon, "ps tells that it is stopped", func() error {
+	c.Eventually(soon, "ps shows that it is stopped", func() error {
 		if got := b.Do("piccolo", "ps"); strings.Count(strings.ToLower(got.Out), "stopped") < 2 {
 			return fmt.Errorf("it says: %s%s", got.Out, got.Err)
 		}
@@ -263,18 +262,18 @@ func (c *cluster) masterBack() {
 	}
 }
 
-// clockSet: board2 has heard the time from its master, and then its clock is set. What
-// was done there between began and ended has its true time, in order, and no mark.
+// clockSet checks board2's events after it has received the time from its master, and after its clock is set. Those
+// between began and ended have their true times, are in order, and are not marked as untrusted.
 func (c *cluster) clockSet(began, ended time.Time) {
 	const onTheWay = 2 * time.Second // the master's word on a busy machine
 	b := c.Board(2)
-	for _, step := range []string{"the master has told the time", "the clock is set"} {
+	for _, step := range []string{"the master has sent the time", "the clock is set"} {
 		for _, asked := range []*lab.Board{c.Board(1), b} {
 			last := began.Add(-onTheWay)
 			for _, act := range []string{"stop tunnel", "start tunnel", "restart tunnel"} {
 				e := c.event(asked, b, act)
 				if e.ClockUntrusted || e.At.Before(last) || e.At.After(ended.Add(onTheWay)) {
-					c.t.Errorf("%s: %s tells %q as of %s (untrusted: %v), which was after %s and before %s", step, asked.Name, act, e.At, e.ClockUntrusted, last, ended)
+					c.t.Errorf("%s: %s reports %q at %s (untrusted: %v), which was after %s and before %s", step, asked.Name, act, e.At, e.ClockUntrusted, last, ended)
 				}
 				last = e.At
 			}
@@ -286,7 +285,7 @@ func (c *cluster) clockSet(began, ended time.Time) {
 	}
 }
 
-// event is what a board tells of an audited act on another.
+// event returns what one board reports about an audited action on another.
 func (c *cluster) event(asked, on *lab.Board, act string) api.Event {
 	c.t.Helper()
 	list, err := c.api(asked).Events(c.t.Context(), api.EventQuery{Node: on.Name})
@@ -298,7 +297,7 @@ func (c *cluster) event(asked, on *lab.Board, act string) api.Event {
 			return e
 		}
 	}
-	c.t.Fatalf("%s tells nothing of %q on %s: %v", asked.Name, act, on.Name, list.Value)
+	c.t.Fatalf("%s has no event for %q on %s: %v", asked.Name, act, on.Name, list.Value)
 	return api.Event{}
 }
 
@@ -312,7 +311,7 @@ func (c *cluster) island() {
 	c.piccolo(c.Board(1), ok(), "node label board3 note=bright")
 	newest := c.node(c.Board(3)).PlanRevision
 	changed := time.Now()
-	for range 2 { // with the answer to the first one it hears that there is one, and it fetches it
+	for range 2 { // the first answer announces the plan, which the board then fetches
 		c.Eventually(ready, "board2 gives signs of life", func() error {
 			if at := c.node(c.Board(2)).LastHeartbeat; at == nil || !at.After(changed) {
 				return fmt.Errorf("the last one was at %v", at)

@@ -29,7 +29,7 @@ var uplinkCut = flag.Duration("uplink-cut", 3*time.Minute, "for how long TestUpl
 func TestUplinkCut(t *testing.T) {
 	t.Parallel()
 	c, o := watchedCluster(t)
-	c.hears(o.loki, ready, `"worker: 2"`)
+	c.awaitMessage(o.loki, ready, `"worker: 2"`)
 	o.Unplug()
 	c.expectWith(c.Board(1), o.alerts("rules:\n  - {name: few, when: 'len(nodes) < 5', for: 0s, severity: error, message: too few boards}\n"), ok(), "piccolo", "alert", "apply", "-")
 	<-time.After(*uplinkCut / 2)
@@ -39,11 +39,11 @@ func TestUplinkCut(t *testing.T) {
 	run(leader)
 	<-time.After(*uplinkCut / 2)
 	o.Plug()
-	c.hears(o.hook, 2*time.Minute, "m late)")
-	c.hears(o.mail, 2*time.Minute, "m late)")
+	c.awaitMessage(o.hook, 2*time.Minute, "m late)")
+	c.awaitMessage(o.mail, 2*time.Minute, "m late)")
 	t.Log(o.mail.All()[0])
 	if n := count(o.hook, `"kind":"Rule/few"`); n != 1 {
-		t.Errorf("%d messages tell of the rule", n)
+		t.Errorf("%d messages mention the rule, want 1", n)
 	}
 	c.allLinesArrive(o, 3*time.Minute)
 }

@@ -64,7 +64,7 @@ services:
     x-piccolo: {pin: board4}
 `
 
-// watchedCluster is three masters and a sub with an app, which tell the fifth board what happens.
+// watchedCluster is three masters and a sub with an app, which report to the fifth board.
 func watchedCluster(t *testing.T) (*cluster, *outside) {
 	c := start(t, lab.Up(t, 5, lab.Options{}), 4)
 	first, o := c.Board(1), c.outside(c.Board(5))
@@ -77,19 +77,19 @@ func watchedCluster(t *testing.T) (*cluster, *outside) {
 	return c, o
 }
 
-// TestOperators: what the people who run a cluster are told, and what they can ask it.
+// TestOperators checks the notifications that a cluster's operators receive, and what they can query.
 func TestOperators(t *testing.T) {
 	t.Parallel()
 	c, o := watchedCluster(t)
 	first, sub := c.Board(1), c.Board(4)
 	c.piccolo(c.Board(2), ok("accepted the notification: 200 OK: thanks"), "alert test hook")
 	c.piccolo(first, ok("accepted the notification: .*OK"), "alert test mail")
-	c.hears(o.hook, soon, "POST /alerts Bearer hunter2 {")
-	c.hears(o.hook, soon, "GET /alive")
+	c.awaitMessage(o.hook, soon, "POST /alerts Bearer hunter2 {")
+	c.awaitMessage(o.hook, soon, "GET /alive")
 	c.piccolo(first, fails(4, `used by \(alerts\)`), "secret rm hook-token")
 	c.expectWith(first, o.alerts("rules:\n  - name: hot\n    when: any(nodes, .temp > 75)\n"), fails(2, `line 10: rules\[0\].when: column 13: .* has no field temp`), "piccolo", "alert", "apply", "-")
-	c.chapter("Figures", (*cluster).figures)
-	c.hears(o.loki, ready, `"worker: 2"`)
+	c.chapter("Metrics", (*cluster).checkMetrics)
+	c.awaitMessage(o.loki, ready, `"worker: 2"`)
 	c.Eventually(soon, "the lines of web in a file", func() error {
 		_, err := sub.TryExec(t.Context(), "grep", "-q", `"service":"web"`, "/var/log/piccolo/shop.log")
 		return err
@@ -116,16 +116,16 @@ func TestOperators(t *testing.T) {
 	leader.Kill(lab.Piccolo)
 	o.hook.Gate(nil)
 	close(killed)
-	c.hears(o.hook, ready, "error: too few boards")
+	c.awaitMessage(o.hook, ready, "error: too few boards")
 	run(leader)
-	c.hears(o.hook, ready, "error: shop/web is down and cannot move: it is pinned to board4, which is lost")
-	c.hears(o.hook, workload.TroublePatience+ready, "error: board4 is lost")
-	c.hears(o.mail, soon, "error: board4 is lost")
+	c.awaitMessage(o.hook, ready, "error: shop/web is down and cannot move: it is pinned to board4, which is lost")
+	c.awaitMessage(o.hook, workload.TroublePatience+ready, "error: board4 is lost")
+	c.awaitMessage(o.mail, soon, "error: board4 is lost")
 	c.piccolo(first, ok("no reminders are sent"), "alert ack Rule-few")
 	c.shows(first, "alert ls", "too few boards .acknowledged by root")
 	c.shows(first, "health", `node +board4 +0 +100 +node is lost`)
 	sub.Plug()
-	c.hears(o.hook, ready, `"state":"resolved"`)
+	c.awaitMessage(o.hook, ready, `"state":"resolved"`)
 	for text, want := range map[string]int{`"kind":"Rule/few"`: 1, `"kind":"NodeLost"`: 2} {
 		if got := count(o.hook, text); got != want {
 			t.Errorf("%d messages have %s, not %d:\n%s", got, text, want, strings.Join(o.hook.All(), ""))
@@ -152,8 +152,8 @@ func (c *cluster) allLinesArrive(o *outside, deadline time.Duration) {
 	})
 }
 
-// figures are asked for with a key that may do nothing else.
-func (c *cluster) figures() {
+// checkMetrics reads the metrics with a key that has no other permission.
+func (c *cluster) checkMetrics() {
 	first := c.Board(1)
 	key := strings.TrimSpace(c.piccolo(first, ok(), "key create prometheus --role metrics").Out)
 	get := func(want expectation, path string) string {

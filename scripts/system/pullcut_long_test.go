@@ -76,8 +76,8 @@ func TestSilentDamageFromPowerCut(t *testing.T) {
 	})
 }
 
-// TestSharedLayers: the boards of a replicated service download its layer from the registry once, also in an update.
-func TestSharedLayers(t *testing.T) {
+// TestLayerIsPulledOnce: the boards of a replicated service download its layer from the registry once, also in an update.
+func TestLayerIsPulledOnce(t *testing.T) {
 	l := lab.Up(t, 2, lab.Options{Base: "trixie"})
 	l.Add(lab.Options{Base: "bookworm"})
 	c, master, boards := &cluster{Lab: l, t: t}, l.Board(1), slices.Clone(l.Boards())

@@ -16,8 +16,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// recoverTime is for `piccolo recover`, as it tells itself. The promise, 5 s, is
-// measured by `make bench`; here other labs share the processors.
+// recoverTime limits the duration that `piccolo recover` reports. `make bench` measures the promised 5 s; here other
+// labs share the CPUs.
 const recoverTime = 10 * time.Second
 
 // serves waits until a master serves in an epoch.
@@ -35,10 +35,10 @@ func (c *cluster) serves(b *lab.Board, epoch uint64) {
 	})
 }
 
-// told waits until a master's log tells how its store came back.
-func (c *cluster) told(b *lab.Board, part string) {
+// awaitStoreLog waits until a master's log reports how its store was recovered.
+func (c *cluster) awaitStoreLog(b *lab.Board, part string) {
 	c.t.Helper()
-	c.Eventually(ready, b.Name+" tells what happened to its store", func() error {
+	c.Eventually(ready, b.Name+" reports what happened to its store", func() error {
 		list, err := c.api(b).Events(c.t.Context(), api.EventQuery{})
 		if err != nil {
 			return err
@@ -85,7 +85,7 @@ func TestRecover(t *testing.T) {
 	c.Eventually(ready, "the standby has all data", func() error {
 		n, err := c.api(active).Node(t.Context(), standby.Name)
 		if err == nil && n.Value.Seat != topology.SeatStandby {
-			err = fmt.Errorf("its seat is %q", n.Value.Seat)
+			err = fmt.Errorf("its membership is %q, want standby", n.Value.Seat)
 		}
 		return err
 	})
@@ -99,15 +99,15 @@ func TestRecover(t *testing.T) {
 	c.shows(standby, "status", "piccolo recover", "lost: board1")
 	done := standby.Do("piccolo", "recover", "--yes", "-o", "json")
 	t.Logf("%s%s", done.Err, done.Out)
-	var told struct {
+	var report struct {
 		Epoch   uint64
 		Seconds float64
 	}
-	if err := json.Unmarshal([]byte(done.Out), &told); err != nil || done.Code != 0 || !strings.Contains(done.Err, "board1") || !strings.Contains(done.Err, "has not responded since") || told.Epoch != 2 {
+	if err := json.Unmarshal([]byte(done.Out), &report); err != nil || done.Code != 0 || !strings.Contains(done.Err, "board1") || !strings.Contains(done.Err, "has not responded since") || report.Epoch != 2 {
 		t.Fatalf("recover: %d %s%s", done.Code, done.Err, done.Out)
 	}
-	if told.Seconds <= 0 || told.Seconds > recoverTime.Seconds() {
-		t.Errorf("the standby was the master after %.1f s, want at most %v", told.Seconds, recoverTime)
+	if report.Seconds <= 0 || report.Seconds > recoverTime.Seconds() {
+		t.Errorf("the standby was the master after %.1f s, want at most %v", report.Seconds, recoverTime)
 	}
 	c.labelled(standby, sub, "before")
 	c.write(standby, sub, "after")
@@ -119,7 +119,7 @@ func TestRecover(t *testing.T) {
 	c.labelled(active, sub, "after")
 	c.seen(standby, active, isReady)
 	c.piccolo(active, ok("epoch +2"), "status")
-	c.told(active, "epoch 2")
+	c.awaitStoreLog(active, "epoch 2")
 
 	// A bad card: the log of the standby is spoiled.
 	active.Kill(lab.Piccolo)
@@ -128,12 +128,12 @@ func TestRecover(t *testing.T) {
 	run(active)
 	c.serves(active, 2)
 	c.labelled(active, sub, "meanwhile")
-	c.told(active, "damaged")
+	c.awaitStoreLog(active, "damaged")
 }
 
-// TestStall: the active one of two masters stands still while its standby takes its
-// place. Whatever it acknowledges when it wakes up is there afterwards.
-func TestStall(t *testing.T) {
+// The active one of two masters is frozen while its standby takes over. No write that it acknowledges after waking up
+// is lost.
+func TestStalledMasterLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 2, lab.Options{}), 1)
 	active, standby := c.Board(1), c.Board(2)

@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// steady is an app that nobody touches while nodes change their program.
+// steady is an app that is left unchanged while nodes are upgraded.
 const steady = `
 name: steady
 services:
@@ -95,8 +95,8 @@ func (m *mixed) install(program string, boards ...*lab.Board) {
 	}
 }
 
-// works deploys, scales and rolls back through each of the boards, and holds that what
-// nobody has touched runs on as it was.
+// works deploys, scales and rolls back through each of the boards, and checks that the unchanged app keeps running as
+// it was.
 func (m *mixed) works(when string, through ...*lab.Board) {
 	m.t.Helper()
 	for _, b := range through {
@@ -117,7 +117,7 @@ func (m *mixed) works(when string, through ...*lab.Board) {
 	}
 }
 
-// steady are the containers that nobody touches.
+// steady returns the containers of the unchanged app.
 func (m *mixed) steady() map[string]string {
 	m.t.Helper()
 	now := m.running(m.Boards()...)

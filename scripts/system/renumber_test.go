@@ -12,8 +12,7 @@ import (
 	"piccolo.io/piccolo/scripts/lab"
 )
 
-// renumber gives every board the address that stands beside it, though another of
-// them may have it still.
+// renumber gives every board its new address, even if another board still has it.
 func renumber(boards []*lab.Board, ips ...string) {
 	for i, b := range boards {
 		b.SetAddress(fmt.Sprintf("10.77.0.%d", 201+i))
@@ -64,9 +63,8 @@ func (c *cluster) whole(mark string, boards ...*lab.Board) {
 	c.t.Logf("%s: every board Ready, as every other one knows it, after %v", mark, time.Since(began).Round(100*time.Millisecond))
 }
 
-// TestRenumbered: the whole network has other addresses, as after a new router.
-// Nobody is where anybody knows him, and nobody is asked.
-func TestRenumbered(t *testing.T) {
+// All addresses change, as with a new router. The nodes find each other without the user's help.
+func TestRenumberedNodesReconnect(t *testing.T) {
 	t.Parallel()
 	c := startAnywhere(t, lab.Up(t, 4, lab.Options{}))
 	all := c.Boards()

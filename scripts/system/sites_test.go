@@ -28,8 +28,8 @@ services:
     x-piccolo: {site: cloud}
 `
 
-// TestSites: a site that is cut off goes on alone and comes back in order, while machines in the cloud come and go.
-func TestSites(t *testing.T) {
+// TestCutOffSiteKeepsWorking: a site that is cut off goes on alone and comes back in order, while machines in the cloud come and go.
+func TestCutOffSiteKeepsWorking(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 4, lab.Options{}), 1)
 	cloud, farm, late := c.Board(1), c.Boards()[1:3], c.Board(4)

@@ -50,9 +50,9 @@ func TestStacksOnSmallBoards(t *testing.T) {
 		return c.Boards()[slices.IndexFunc(c.Boards(), func(b *lab.Board) bool { return slices.Contains(names, b.Name) })]
 	}
 	for _, f := range []struct {
-		name        string
-		victim      func() *lab.Board
-		begin, mend func(*lab.Board)
+		name       string
+		victim     func() *lab.Board
+		begin, end func(*lab.Board)
 	}{
 		{"the first master loses power", func() *lab.Board { return c.Board(1) }, (*lab.Board).PowerCut, (*lab.Board).Start},
 		{"a board with the API loses power", withAPI, (*lab.Board).PowerCut, (*lab.Board).Start},
@@ -69,7 +69,7 @@ func TestStacksOnSmallBoards(t *testing.T) {
 		f.begin(victim)
 		c.shows(others[0], "node ls", victim.Name+" .*NotReady")
 		c.stacksAnswer(others)
-		f.mend(victim)
+		f.end(victim)
 		c.states(ready, isReady, c.Boards()...)
 		c.shows(c.Board(1), "app ls", "iot +[0-9]+ +Running", "stream +[0-9]+ +Running")
 		c.stacksAnswer(c.Boards())
@@ -147,7 +147,8 @@ func failedByName(boards []*lab.Board, since time.Time) string {
 	return fmt.Sprintf("%d of %d", failed, all)
 }
 
-// countRequests asks the API at each address five times a second, until stop, which tells how many requests failed.
+// countRequests calls the API at each address five times a second until stop, which returns the number of failed
+// requests.
 func (c *cluster) countRequests(addresses ...string) (stop func() string) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	web := c.Web(2 * time.Second)

@@ -182,7 +182,7 @@ func (c *cluster) places(conn *client.HTTP, on ...*lab.Board) map[string]workloa
 			}
 		}
 		if len(slots) != stacked {
-			return fmt.Errorf("%d slots have somebody: %v", len(slots), slices.Sorted(maps.Keys(slots)))
+			return fmt.Errorf("%d slots are occupied: %v", len(slots), slices.Sorted(maps.Keys(slots)))
 		}
 		return nil
 	})

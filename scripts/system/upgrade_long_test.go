@@ -56,8 +56,8 @@ func (f *fleet) stoppedAt(through, b *lab.Board, reason string) {
 	}
 }
 
-// TestUpgradeOfBadPrograms: a sub, and the only master, go back from each kind of bad program, and containers run on.
-func TestUpgradeOfBadPrograms(t *testing.T) {
+// A sub and the only master roll back from each kind of bad program, while containers keep running.
+func TestBadUpgradeRollsBack(t *testing.T) {
 	program := nextProgram(t)
 	t.Parallel()
 	f := startFleet(t, 2, 1)
@@ -106,7 +106,7 @@ func TestUpgradeOfBadPrograms(t *testing.T) {
 	}
 }
 
-// TestUpgradeRefusals: what is wrong with a release or a board is told before any board changes.
+// A problem with a release or a board is reported before any board changes.
 func TestUpgradeRefusals(t *testing.T) {
 	t.Parallel()
 	f := startFleet(t, 2, 1)
@@ -145,7 +145,7 @@ func TestUpgradeRefusals(t *testing.T) {
 	}
 }
 
-// TestUpgradeUnderPowerCuts: whichever phase the power goes in, the board comes back with the old program, whole.
+// After a power cut in any phase, the board returns with the old program intact.
 func TestUpgradeUnderPowerCuts(t *testing.T) {
 	program := nextProgram(t)
 	t.Parallel()
@@ -215,8 +215,8 @@ func TestUpgradeUnderPowerCuts(t *testing.T) {
 	})
 }
 
-// TestUpgradeLosesLeader: another master goes on with the upgrade, and none begins while one is missing.
-func TestUpgradeLosesLeader(t *testing.T) {
+// Another master continues the upgrade, and no upgrade begins while a master is missing.
+func TestUpgradeSurvivesLostLeader(t *testing.T) {
 	program := nextProgram(t)
 	t.Parallel()
 	f := startFleet(t, 4, 3)

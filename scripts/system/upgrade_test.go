@@ -124,7 +124,7 @@ func onBoard(b *lab.Board, path string) string {
 	return fmt.Sprintf("/proc/%d/root%s", b.InitPID(), path)
 }
 
-// upgradeIs waits until a master tells this state of the upgrade.
+// upgradeIs waits until a master reports this state of the upgrade.
 func (f *fleet) upgradeIs(through *lab.Board, want workload.UpgradeState) (u workload.Upgrade) {
 	f.t.Helper()
 	conn := f.api(through)

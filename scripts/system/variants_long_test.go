@@ -40,7 +40,7 @@ func TestStandbyRenumbered(t *testing.T) {
 		c.whole("exchanged", all...)
 		follows(c)
 	})
-	c.chapter("the standby leads a new epoch, and the old master comes back where nobody knows it", func(c *cluster) {
+	c.chapter("the standby leads a new epoch, and the old master comes back at an unknown address", func(c *cluster) {
 		old, next := all[0], all[1]
 		old.PowerCut()
 		c.Eventually(ready, "the standby takes over", func() error {

@@ -28,8 +28,7 @@ func (c *cluster) watch(kinds ...string) *watching {
 	return c.watchOn(c.Board(1), kinds...)
 }
 
-// watchOn opens a stream from a master and returns when it has told its snapshot,
-// whose changes are the first to be seen.
+// watchOn opens a stream from a master and returns after the snapshot, whose changes are delivered first.
 func (c *cluster) watchOn(b *lab.Board, kinds ...string) *watching {
 	c.t.Helper()
 	w := &watching{c: c, changes: make(chan feed.Change, 4096), containers: map[string]workload.Container{}}
@@ -49,7 +48,7 @@ func (c *cluster) watchOn(b *lab.Board, kinds ...string) *watching {
 			case w.changes <- ch:
 				return nil
 			default:
-				return errors.New("nobody takes the changes")
+				return errors.New("the test does not read the changes")
 			}
 		})
 	}()

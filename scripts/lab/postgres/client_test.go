@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestOverlaps(t *testing.T) {
+func TestOverlapsFindsASecondWriter(t *testing.T) {
 	a, b, restarted := Server{"a", time.Unix(1, 0)}, Server{"b", time.Unix(2, 0)}, Server{"a", time.Unix(3, 0)}
 	sent := func(s Server, at int64) Commit { return Commit{ID: at, Server: s, Sent: time.Unix(at, 0)} }
 	for name, c := range map[string]struct{ commits, want []Commit }{

@@ -77,7 +77,7 @@ func withFaults(t *testing.T, s *ethSwitch, text string) {
 	s.setFaults(f)
 }
 
-func TestForwarding(t *testing.T) {
+func TestFramesReachTheRightPorts(t *testing.T) {
 	for _, test := range []struct {
 		name, faults, unplugged string
 		to                      byte
@@ -134,7 +134,7 @@ func TestDelayKeepsOrder(t *testing.T) {
 	})
 }
 
-func TestLossShare(t *testing.T) {
+func TestLossMatchesTheConfiguredRate(t *testing.T) {
 	f, err := parseFaults(strings.NewReader("loss a 30\nloss b 10"))
 	if err != nil {
 		t.Fatal(err)
