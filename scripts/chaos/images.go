@@ -174,7 +174,8 @@ func (c comparison) equal(pair string, a, b blocks) error {
 			differ = append(differ, i)
 		}
 	}
-	if c[pair] = differ; len(differ) > 0 {
+	c[pair] = differ
+	if len(differ) > 0 {
 		return fmt.Errorf("%s differ in %d blocks, first %v", pair, len(differ), differ[:min(len(differ), 8)])
 	}
 	return nil

@@ -37,7 +37,8 @@ func readTable(manual string) ([]row, error) {
 			return nil, fmt.Errorf("a row needs Docker's behavior, Piccolo's and the reason: %s", line)
 		}
 		r := row{text: cells[1]}
-		if patterns, _, _ = strings.Cut(patterns, " -->"); found {
+		patterns, _, _ = strings.Cut(patterns, " -->")
+		if found {
 			var err error
 			if r.allows, err = regexp.Compile("^(" + glob.Replace(regexp.QuoteMeta(patterns)) + ")$"); err != nil {
 				return nil, err

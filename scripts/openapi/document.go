@@ -99,7 +99,8 @@ func (g *generator) operation(s *op.Spec) object {
 	}
 	merge(o, object{"responses": object{"default": ref("responses", "Problem")}})
 	merge(o, patch)
-	if o["parameters"] = ordered(s, parameters); len(parameters) == 0 {
+	o["parameters"] = ordered(s, parameters)
+	if len(parameters) == 0 {
 		delete(o, "parameters")
 	}
 	return o

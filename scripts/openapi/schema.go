@@ -101,7 +101,8 @@ func (g *generator) fields(t reflect.Type) object {
 }
 
 func setRequired(s object, names []string) {
-	if s["required"] = names; len(names) == 0 {
+	s["required"] = names
+	if len(names) == 0 {
 		delete(s, "required")
 	}
 }

@@ -257,7 +257,8 @@ func (a *app) deleteOldCopies() {
 		}
 		old = old || v.Old
 	}
-	if r := a.command(admin, 0, "volume rm "+a.name+"/data --old --yes"); old {
+	r := a.command(admin, 0, "volume rm "+a.name+"/data --old --yes")
+	if old {
 		r.expect(0)
 	}
 }

@@ -224,7 +224,9 @@ func (a *app) endExcuses() {
 		outdated, failed := a.want.secret != a.secret, a.detail().State != workload.AppRunning
 		excused := outdated || failed
 		for _, al := range read[[]workload.Alert](a.world, "alerts") {
-			if al.App == a.name && (al.Kind == "UpdateFailed" && !failed || al.Kind == "OutdatedFile" && !outdated) {
+			updateResolved := al.Kind == "UpdateFailed" && !failed
+			fileResolved := al.Kind == "OutdatedFile" && !outdated
+			if al.App == a.name && (updateResolved || fileResolved) {
 				return errors.New(al.Message)
 			}
 			excused = excused || al.App == a.name

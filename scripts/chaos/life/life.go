@@ -239,7 +239,10 @@ func pick[T any](random *rand.Rand, list []T, weight func(T) int) T {
 // next begins the app's next operation.
 func (a *app) next() appOperation {
 	op := pick(a.random, appOperations, func(op appOperation) int {
-		if op.applies != nil && !op.applies(a) || a.inLab() && a.disturbed.Load() && !op.anytime {
+		if op.applies != nil && !op.applies(a) {
+			return 0
+		}
+		if a.inLab() && a.disturbed.Load() && !op.anytime {
 			return 0
 		}
 		return op.weight

@@ -133,10 +133,10 @@ var disturbance = regexp.MustCompile(`may or may not have taken effect|check its
 // command runs piccolo with a login in the user's directory. Unless interrupt is 0, the user presses Ctrl-C after that time.
 // Piccolo does not repeat a command that runs the user's code, so the user does if a change of the masters has cut it short.
 func (u *user) command(login string, interrupt time.Duration, line string) result {
-	term, overlaps := u.term.Load(), u != &u.admin && u.unsettled()
+	term := u.term.Load()
+	overlaps := u != &u.admin && u.unsettled()
 	r := u.execute(login, interrupt, line)
-	// A fault, unlike planned work, may take the database from a running job.
-	if overlaps && r.code != 0 && (disturbance.MatchString(r.out) || u.overlapping == faulty && strings.Contains(r.out, "/job failed: exited")) {
+	if overlaps && r.code != 0 && u.disturbanceExplains(r.out) {
 		r.again = func() result {
 			<-u.calm
 			u.log("# once more")
@@ -144,12 +144,22 @@ func (u *user) command(login string, interrupt time.Duration, line string) resul
 		}
 	}
 	runsCode := strings.HasPrefix(line, "rule run ") || strings.HasPrefix(line, "app run ")
-	if runsCode && r.code == exitUnavailable && interrupt == 0 && !u.disturbed.Load() && (u.rolesChange.Load() || u.readTerm() != term) {
+	cutShort := runsCode && r.code == exitUnavailable && interrupt == 0
+	if cutShort && !u.disturbed.Load() && (u.rolesChange.Load() || u.readTerm() != term) {
 		u.Say("%s: repeating `piccolo %s` after a change of the masters", u.name, line)
 		u.nodesReady()
 		r = u.repeat(login, line)
 	}
 	return r
+}
+
+// disturbanceExplains reports whether the overlapping drain or fault explains a failed command's output.
+func (u *user) disturbanceExplains(out string) bool {
+	if disturbance.MatchString(out) {
+		return true
+	}
+	// A fault, unlike planned work, may take the database from a running job.
+	return u.overlapping == faulty && strings.Contains(out, "/job failed: exited")
 }
 
 // repeat runs a command again. If the first attempt has started a job, the user waits for the end of that run.

@@ -131,7 +131,8 @@ func (r report) mounts() {
 	marker, err := os.Stat("/.dockerenv")
 	r("dockerenv", err == nil && marker.Mode().IsRegular())
 	device, err := os.Open("/dev/extra")
-	if r("device", err == nil); err == nil {
+	r("device", err == nil)
+	if err == nil {
 		device.Close()
 	}
 }
@@ -202,7 +203,8 @@ func (r report) network() {
 		}}, "plain."))
 	}
 	c, err := net.DialTimeout("tcp", "plain:80", timeout)
-	if r("connects", err == nil); err == nil {
+	r("connects", err == nil)
+	if err == nil {
 		c.Close()
 	}
 }

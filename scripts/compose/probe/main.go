@@ -69,7 +69,8 @@ func serve() {
 	start := fmt.Sprintf("process=%s\nlayer=%s\nafter-job=%t\n", id, read(mark), err == nil)
 	if os.Getenv("SHARED_NETWORK") == "" {
 		l, err := net.Listen("tcp", ":80")
-		if start += fmt.Sprintf("port-80=%t\n", err == nil); err == nil {
+		start += fmt.Sprintf("port-80=%t\n", err == nil)
+		if err == nil {
 			defer l.Close()
 		}
 	}
@@ -115,7 +116,8 @@ func answer(c net.PacketConn) {
 	for buffer := make([]byte, 4096); ; {
 		var m dnsmessage.Message
 		n, from, err := c.ReadFrom(buffer)
-		if must(n, err); m.Unpack(buffer[:n]) != nil || len(m.Questions) != 1 {
+		must(n, err)
+		if m.Unpack(buffer[:n]) != nil || len(m.Questions) != 1 {
 			continue
 		}
 		q := m.Questions[0]

@@ -82,7 +82,8 @@ func (p *poller) wake() (woken bool) {
 		f := files[int(e.Fd)]
 		for d, mask := range [2]uint32{unix.EPOLLIN | unix.EPOLLRDHUP, unix.EPOLLOUT} {
 			if f != nil && e.Events&(mask|unix.EPOLLHUP|unix.EPOLLERR) != 0 {
-				if f.ready[d] = true; f.waiters[d] > 0 {
+				f.ready[d] = true
+				if f.waiters[d] > 0 {
 					woken = true
 					f.changed.Broadcast()
 				}
@@ -153,7 +154,8 @@ func (*poller) Wait(ctx uintptr, mode int) int {
 	defer mu.Unlock()
 	f, d := files[int(ctx-1)], direction(mode)
 	result := f.await(d, func() bool { return (f.ready[d] || f.connecting) && !f.cut() })
-	if f.ready[d] = false; result == pollReady && f.connecting {
+	f.ready[d] = false
+	if result == pollReady && f.connecting {
 		f.finishConnect()
 	}
 	if result != pollReady || f.peer == nil || f.peer == f.owner.host {
@@ -190,7 +192,8 @@ func (f *file) await(d int, done func() bool) int {
 		}
 		f.waiters[d]++
 		f.changed.Wait()
-		if f.waiters[d]--; alarm != nil {
+		f.waiters[d]--
+		if alarm != nil {
 			alarm.Stop()
 		}
 	}

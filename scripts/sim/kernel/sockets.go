@@ -141,7 +141,8 @@ func connect(p *Process, c syscall.SimCall) (uintptr, syscall.Errno) {
 		return c.Real()
 	}
 	f.remote = readAddress(c.Ptr[1])
-	if f.peer = hosts[f.remote.Addr()]; f.remote.Addr() == netip.AddrFrom4([4]byte{127, 0, 0, 1}) {
+	f.peer = hosts[f.remote.Addr()]
+	if f.remote.Addr() == netip.AddrFrom4([4]byte{127, 0, 0, 1}) {
 		f.peer = p.host
 	}
 	if f.peer == nil {
