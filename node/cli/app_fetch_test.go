@@ -24,6 +24,7 @@ import (
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/keptproject"
 )
 
 const keptCompose = `services:
@@ -58,7 +59,7 @@ func keptFiles() map[string]string {
 		"site/index.html": "one\n",
 		"site/old.html":   "old\n",
 		"site/logo.png":   "\x00logo",
-		"site/large.txt":  strings.Repeat("x", workload.MaxProjectFile+1),
+		"site/large.txt":  strings.Repeat("x", keptproject.MaxProjectFile+1),
 		"site/password":   "hidden-password",
 		"site/tls.key":    "-----BEGIN PRIVATE KEY-----\nhidden",
 		"photos/a.jpg":    "\x00photo",
@@ -283,7 +284,7 @@ func TestKeptProjectRefusesBadEdits(t *testing.T) {
 	c.edit("&delete=site/logo.png", nil, 400, "no text file")
 	c.edit("&delete=web.conf", nil, 400, "not found")
 	for message, files := range map[string]map[string]string{
-		"too large":             {"web.conf": strings.Repeat("x", workload.MaxProjectFile+1)},
+		"too large":             {"web.conf": strings.Repeat("x", keptproject.MaxProjectFile+1)},
 		"not a UTF-8 text file": {"web.conf": "\x00"},
 		"inside the project":    {"../web.conf": "x"},
 		"cannot be edited":      {"site/password": ""},

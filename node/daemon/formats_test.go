@@ -35,7 +35,8 @@ func keepers(t *testing.T) []string {
 	dirs := []string{
 		"../../topology", "../../store", "../../store/outbox", "../../gossip", "../agent", "../agent/fencer", "../agent/runner", "../alerting",
 		"../auth", "../api/clusterbackup", "../cluster/datadir", "../cluster/planrelay", "../master",
-		"../master/history", "../workload", "../workload/addressing",
+		"../master/history", "../workload", "../workload/addressing", "../workload/backuprecord",
+		"../workload/keptproject", "../workload/metrics", "../workload/streamproto", "../workload/upgradeplan",
 	}
 	err := filepath.WalkDir("../feature", func(path string, d fs.DirEntry, err error) error {
 		switch {
@@ -174,9 +175,10 @@ func protoFields() []string {
 // An app that uses a field of a later format than 0 requires that format.
 func TestNewFieldRequiresItsFormat(t *testing.T) {
 	t.Parallel()
+	appPackages := []string{"workload", "keptproject", "metrics"} // those that define the types in an App
 	for name, format := range listedFormats(t) {
 		part := strings.Split(name, ".")
-		if part[0] != "workload" || format == 0 {
+		if !slices.Contains(appPackages, part[0]) || format == 0 {
 			continue
 		}
 		app := workload.App{Services: []workload.Service{{Spec: workload.ContainerSpec{

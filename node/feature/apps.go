@@ -6,6 +6,7 @@ import (
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/imageref"
+	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 )
@@ -31,7 +32,7 @@ type Revisions interface {
 	App(name string) (workload.AppRecord, workload.App, error)
 	Revisions(name string) []workload.App
 	Original(ctx context.Context, app string) (string, error)
-	Project(ctx context.Context, revision workload.App) (*workload.Project, error)
+	Project(ctx context.Context, revision workload.App) (*keptproject.Project, error)
 	Running(name string) (workload.App, error)
 }
 

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/workload/keptproject"
+	"piccolo.io/piccolo/node/workload/metrics"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -37,8 +39,8 @@ type App struct {
 	Original string `json:"original,omitempty"`
 	// Project has the files that the app was read from. It is part of a deploy request only. The masters keep it apart
 	// from the revision, and set ProjectID to refer to it.
-	Project   *Project `json:"project,omitempty"`
-	ProjectID string   `json:"project_id,omitempty"`
+	Project   *keptproject.Project `json:"project,omitempty"`
+	ProjectID string               `json:"project_id,omitempty"`
 	// CreatedAt, By (a principal) and Reason ("deploy", "rollback to 3", …) are
 	// set by the masters.
 	CreatedAt time.Time `json:"created_at,omitzero"`
@@ -105,7 +107,7 @@ type Service struct {
 	// Web is nil if no hostname is routed to the service.
 	Web *Web `json:"web,omitempty"`
 	// Metrics is nil if the service exposes no metrics.
-	Metrics *MetricsEndpoint `json:"metrics,omitempty"`
+	Metrics *metrics.MetricsEndpoint `json:"metrics,omitempty"`
 	// Logs overrides the cluster's log target unless it is zero.
 	Logs topology.LogTarget `json:"logs,omitzero"`
 	// Rules and Autoscale are not part of Spec, so changing them restarts nothing.

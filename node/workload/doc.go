@@ -1,19 +1,27 @@
 // Package workload defines the types that masters and nodes exchange: the Plan, which masters own, the Report, which
 // nodes own, and the apps, services, instances and containers in them. Package placement decides where instances run.
 //
-// The package is pure: it does no I/O, starts no goroutines, and imports only topology, its own subpackages imageref
-// and sshhint, and the standard library.
+// The package is pure: it does no I/O, starts no goroutines, and imports only topology, some of its own subpackages,
+// and the standard library.
 //
 // # Where to start
 //
 //   - What the user deploys: [App], [Service], [ContainerSpec], [Hook], [Web] and [Rule]. [App.Validate] checks an app,
 //     [App.HostAccess] finds its access to the board, and [App.Requires] names the format that nodes need for it.
-//   - What an app uses: [Data], [KeptVolume], [File], [Project] and [Image].
-//   - What a master sends to a node: [Plan], [Instance], [ClusterNetwork], [Epoch] and [StreamRequest].
+//   - What an app uses: [Data], [KeptVolume], [File] and [Image].
+//   - What a master sends to a node: [Plan], [Instance], [ClusterNetwork] and [Epoch].
 //   - What a node sends to a master: [Report], [Heartbeat], [InstanceStatus] and [History].
 //   - What the user sees: [AppStatus], [Alert], [Event] and [Health]. A [Text] marks what some users may not see.
-//   - The records of cluster-wide operations: [Upgrade], [ChildCluster], [ClusterApp] and [Backups].
+//   - What parent and child clusters exchange: [ChildCluster] and [ClusterApp].
 //
-// Released types stay in this package, because scripts/apidiff cannot check a type behind an alias. Put a new job in a
-// subpackage.
+// # Other jobs
+//
+//   - [upgradeplan]: cluster upgrades.
+//   - [backuprecord]: the cluster's backups.
+//   - [streamproto]: streams for logs, exec and features.
+//   - [metrics]: metrics endpoints and usage history.
+//   - [keptproject]: the files that an app was deployed from.
+//
+// Their released names remain here, in aliases.go. Child clusters and health scores cannot move, because they use this
+// package's types and their aliases would form an import cycle. Put a new job in a subpackage.
 package workload

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"time"
 
+	"piccolo.io/piccolo/node/workload/streamproto"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -35,7 +37,7 @@ type Plan struct {
 	// Network is the cluster network, or nil if there is none.
 	Network *ClusterNetwork `json:"network,omitempty"`
 	// Upgrade is the node's part in a cluster upgrade, or nil.
-	Upgrade *UpgradeOrder `json:"upgrade,omitempty"`
+	Upgrade *upgradeplan.UpgradeOrder `json:"upgrade,omitempty"`
 	// Standby lists the services that the node may have to take over, with only their images.
 	Standby []Instance `json:"standby,omitempty"`
 	// Features holds what features ask of the node, by their names.
@@ -46,7 +48,7 @@ const (
 	// FeatureFormat is the first format with Plan.Features, Report.Features and StreamRequest.Feature.
 	FeatureFormat = 2
 	// MaxFeatureBytes limits a feature's part of a report, and its stream requests.
-	MaxFeatureBytes = 128 << 10
+	MaxFeatureBytes = streamproto.MaxFeatureBytes
 )
 
 // PlanFor computes a node's plan from the cluster configuration and the node's record. It is deterministic, and leaves

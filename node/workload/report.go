@@ -8,7 +8,10 @@ import (
 	"strconv"
 	"time"
 
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/node/workload/sshhint"
+	"piccolo.io/piccolo/node/workload/streamproto"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -165,7 +168,7 @@ type Report struct {
 	// TunnelKey is the node's WireGuard public key.
 	TunnelKey []byte `json:"tunnel_key,omitempty"`
 	// Upgrade is the progress of the upgrade order in the node's plan, or nil.
-	Upgrade *UpgradeProgress `json:"upgrade,omitempty"`
+	Upgrade *upgradeplan.UpgradeProgress `json:"upgrade,omitempty"`
 	// Slot is the node's number on the cluster network, which determines its containers' addresses. Masters restored
 	// from an older backup recover it from here.
 	Slot int `json:"slot,omitempty"`
@@ -189,7 +192,7 @@ type Heartbeat struct {
 	AppliedRevision int64  `json:"applied_revision"`
 	ApplyError      string `json:"apply_error,omitempty"`
 	// Held is the backup that a sub stores, or nil.
-	Held *Held `json:"held,omitempty"`
+	Held *backuprecord.Held `json:"held,omitempty"`
 }
 
 // HeartbeatReply is a master's response to a Heartbeat.
@@ -245,7 +248,7 @@ type Notice struct {
 	// Hold asks a sub to fetch and store the backup of this store revision.
 	Hold int64
 	// Open asks the node to open a stream.
-	Open *Open
+	Open *streamproto.Open
 }
 
 // Answer is a message from a node to a master over its session. Exactly one field is set.

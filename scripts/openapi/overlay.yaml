@@ -89,11 +89,11 @@ enums:
   - node/workload.InstanceState
   - node/workload.Mode
   - node/workload.Severity
-  - node/workload.StepState
-  - node/workload.UpgradeState
   - node/workload.Verdict
   - node/workload/placement.DrainAction
   - node/workload/placement.DrainState
+  - node/workload/upgradeplan.StepState
+  - node/workload/upgradeplan.UpgradeState
   - topology.Approval
   - topology.ClusterType
   - topology.NodeStatus

@@ -12,8 +12,8 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/node/workload/tree"
 	"piccolo.io/piccolo/topology"
 )
@@ -22,7 +22,7 @@ const editHint = "the console edits small text files inside the project; for oth
 
 // Edit makes an upload a change to a kept project: its files replace or add to those of Project.
 type Edit struct {
-	Project workload.Project
+	Project keptproject.Project
 	// Deleted lists the files to delete.
 	Deleted []string
 
@@ -54,9 +54,9 @@ func (e *Edit) save(u upload, parts *multipart.Reader) error {
 	return err
 }
 
-func (e *Edit) apply(parts *multipart.Reader) (workload.Project, error) {
+func (e *Edit) apply(parts *multipart.Reader) (keptproject.Project, error) {
 	project := e.Project
-	files := map[string]workload.ProjectFile{}
+	files := map[string]keptproject.ProjectFile{}
 	for _, f := range project.Files {
 		files[f.Path] = f
 	}
@@ -66,7 +66,7 @@ func (e *Edit) apply(parts *multipart.Reader) (workload.Project, error) {
 		}
 		delete(files, name)
 		if dir := path.Dir(name); files[dir].Path == "" { // the directory stays, even if it is now empty
-			files[dir] = workload.ProjectFile{Path: dir, Directory: true}
+			files[dir] = keptproject.ProjectFile{Path: dir, Directory: true}
 		}
 	}
 	for {
@@ -90,12 +90,12 @@ func (e *Edit) apply(parts *multipart.Reader) (workload.Project, error) {
 	return project, project.Validate()
 }
 
-func (e *Edit) readPart(part *multipart.Part) (workload.ProjectFile, error) {
+func (e *Edit) readPart(part *multipart.Part) (keptproject.ProjectFile, error) {
 	f := e.Project.File(part.FormName())
 	if f.Path != "" && !f.HasText() {
 		return f, topology.Invalidf("%s cannot be edited, because the cluster does not keep it as text", f.Path)
 	}
-	text, err := io.ReadAll(io.LimitReader(part, workload.MaxProjectFile+1))
+	text, err := io.ReadAll(io.LimitReader(part, keptproject.MaxProjectFile+1))
 	if err != nil {
 		return f, err
 	}

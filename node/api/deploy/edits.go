@@ -11,6 +11,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/keptproject"
 )
 
 // Limits on what a plan shows: the files of one mount, the lines of one file and of all, and the characters of a line.
@@ -31,7 +32,7 @@ type Edits struct {
 }
 
 // EditsOf compares a project with the kept one, which is nil if there is none or the user may not read it.
-func EditsOf(kept *workload.Project, read compose.Result, planned *Deliveries) Edits {
+func EditsOf(kept *keptproject.Project, read compose.Result, planned *Deliveries) Edits {
 	edits := Edits{Mounted: read.Mounted, Delivered: planned.Files}
 	if kept != nil && read.Project != nil {
 		edits.Before = kept.Texts()

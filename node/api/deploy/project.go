@@ -6,13 +6,14 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/keptproject"
 )
 
 // KeptProject is a revision of an app with the files that it was deployed from.
 type KeptProject struct {
 	// Project is absent if the deploy included none, as with an earlier release or a file from standard input.
-	Project *workload.Project `json:"project,omitempty"`
-	Spec    workload.App      `json:"spec"`
+	Project *keptproject.Project `json:"project,omitempty"`
+	Spec    workload.App         `json:"spec"`
 	// Current is the desired revision. Pass it as if_revision when deploying an edit.
 	Current int `json:"current"`
 	// Caller is the name that a change by the caller would have as its author.

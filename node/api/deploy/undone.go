@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/node/workload/tree"
 )
 
@@ -19,7 +19,7 @@ type Baseline struct {
 }
 
 // BaselineOf returns the baseline of a directory that has all changes of a kept project.
-func BaselineOf(p workload.Project) Baseline {
+func BaselineOf(p keptproject.Project) Baseline {
 	b := Baseline{Version: p.Changed.Version, Sums: map[string]string{}}
 	for _, f := range p.Files {
 		if f.HasText() {
@@ -36,13 +36,13 @@ func (b Baseline) Has(path, text string) bool { return b.Sums[path] == checksum(
 
 // Undone describes the changes, made elsewhere since the baseline, that a deploy of next would undo. It returns one
 // sentence for each change, oldest first. Without a baseline, the caller's own deploys count as made here.
-func (k KeptProject) Undone(next *workload.Project, since Baseline, zone *time.Location) (warnings []string) {
+func (k KeptProject) Undone(next *keptproject.Project, since Baseline, zone *time.Location) (warnings []string) {
 	if k.Project == nil || next == nil {
 		return nil
 	}
-	changes := map[int64]workload.ProjectChange{}
+	changes := map[int64]keptproject.ProjectChange{}
 	files := map[int64]tree.Tree{}
-	add := func(path string, c workload.ProjectChange) {
+	add := func(path string, c keptproject.ProjectChange) {
 		presumedOwn := since.Version == 0 && c.By == k.Caller && !c.Console
 		if c.Version > since.Version && !presumedOwn {
 			changes[c.Version] = c
@@ -74,7 +74,7 @@ func (k KeptProject) Undone(next *workload.Project, since Baseline, zone *time.L
 func ChangedLines(before, after string) []string { return changedLines(before, after, maxFileLines) }
 
 // Author returns who made a change, where and when.
-func Author(c workload.ProjectChange, zone *time.Location) string {
+func Author(c keptproject.ProjectChange, zone *time.Location) string {
 	where := ""
 	if c.Console {
 		where = " in the console"

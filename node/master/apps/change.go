@@ -8,6 +8,7 @@ import (
 
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/store"
 )
 
@@ -30,7 +31,7 @@ type Change struct {
 	Start, Recreate []string
 
 	// project is the App.Project that PutApp was given.
-	project *workload.Project
+	project *keptproject.Project
 }
 
 // applySelection applies Start and Recreate to next, which follows the record before.

@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/addressing"
 	"piccolo.io/piccolo/node/workload/imageref"
+	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -124,7 +125,7 @@ type Manager struct {
 	// originals holds the users' Compose files, by app. They are rarely read, so they are not mirrored.
 	originals *store.Collection[string]
 	// projects holds the files that revisions were deployed from, by projectKey. They are not mirrored either.
-	projects *store.Collection[workload.Project]
+	projects *store.Collection[keptproject.Project]
 	// replaced holds the earlier versions of secrets and configs, by replacedKey.
 	replaced *mirror.Table[workload.File]
 	// replan wakes the planner.
@@ -166,7 +167,7 @@ func New(o Options) *Manager {
 	m.replaced = mirror.New(o.Store, o.Logger, "replaced-files", "replaced-file", onReplaced)
 	m.hostVolumes = store.NewCollection[bool](o.Store, "host-volumes", "host-volume")
 	m.originals = store.NewCollection[string](o.Store, "compose-files", "compose-file")
-	m.projects = store.NewCollection[workload.Project](o.Store, "projects", "project")
+	m.projects = store.NewCollection[keptproject.Project](o.Store, "projects", "project")
 	onLeftData := func(string, *workload.LeftData, *workload.LeftData) { m.workChanged() }
 	m.left = mirror.New(o.Store, o.Logger, "leftdata", "left-data", onLeftData)
 	onPaths := func(string, *workload.KeptPaths, *workload.KeptPaths) { m.Replan() }

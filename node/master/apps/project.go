@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -19,7 +20,7 @@ import (
 func projectKey(revision workload.App) string { return revision.Name + "/" + revision.ProjectID }
 
 // Project returns the files that a revision was deployed from, or nil if the cluster does not have them.
-func (m *Manager) Project(ctx context.Context, revision workload.App) (*workload.Project, error) {
+func (m *Manager) Project(ctx context.Context, revision workload.App) (*keptproject.Project, error) {
 	if revision.ProjectID == "" {
 		return nil, nil
 	}
@@ -37,7 +38,7 @@ func (m *Manager) Project(ctx context.Context, revision workload.App) (*workload
 // revision has the same. recordRevision is the store revision of the app's record.
 func (m *Manager) storeProject(ctx context.Context, app *workload.App, c Change, recordRevision int64,
 ) ([]store.Op, error) {
-	if c.project == nil || topology.Understood(m.opts.Nodes.Masters(), workload.ProjectFormat, "") != nil {
+	if c.project == nil || topology.Understood(m.opts.Nodes.Masters(), keptproject.ProjectFormat, "") != nil {
 		return nil, nil // an older master would not delete it with the app
 	}
 	if err := c.project.Validate(); err != nil {
@@ -53,8 +54,8 @@ func (m *Manager) storeProject(ctx context.Context, app *workload.App, c Change,
 		return nil, nil
 	}
 	app.ProjectID = strings.ToLower(rand.Text()[:10])
-	previous = cmp.Or(previous, &workload.Project{Series: app.ProjectID})
-	next := c.project.After(*previous, workload.ProjectChange{
+	previous = cmp.Or(previous, &keptproject.Project{Series: app.ProjectID})
+	next := c.project.After(*previous, keptproject.ProjectChange{
 		Version: recordRevision + 1,
 		By:      c.By,
 		At:      m.opts.Now().UTC(),

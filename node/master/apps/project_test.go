@@ -6,6 +6,7 @@ import (
 
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -17,7 +18,7 @@ func TestProjectsLastAsLongAsTheirRevisions(t *testing.T) {
 		c.mustPutApp(workload.App{
 			Name:    "shop",
 			Volumes: map[string]workload.Volume{"v" + strconv.Itoa(version): {}},
-			Project: &workload.Project{Files: []workload.ProjectFile{{Path: "compose.yaml", Text: text}}},
+			Project: &keptproject.Project{Files: []keptproject.ProjectFile{{Path: "compose.yaml", Text: text}}},
 		})
 	}
 	wantStored := func(when string, want int) {
@@ -26,11 +27,11 @@ func TestProjectsLastAsLongAsTheirRevisions(t *testing.T) {
 			t.Errorf("%s: got %d projects (%v), want %d", when, len(got), err, want)
 		}
 	}
-	c.change(c.self, func(n *topology.Node) { n.Format = workload.ProjectFormat - 1 })
+	c.change(c.self, func(n *topology.Node) { n.Format = keptproject.ProjectFormat - 1 })
 	deploy(0, "# a")
 	wantStored("with an older master", 0)
 
-	c.change(c.self, func(n *topology.Node) { n.Format = workload.ProjectFormat })
+	c.change(c.self, func(n *topology.Node) { n.Format = keptproject.ProjectFormat })
 	deploy(0, "# a")
 	deploy(0, "# b")
 	wantStored("after a new comment", 1)

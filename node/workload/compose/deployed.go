@@ -14,6 +14,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -21,7 +22,7 @@ import (
 
 // Deployed is a revision of an app with its kept project, which is nil if the cluster has none.
 type Deployed struct {
-	Project *workload.Project
+	Project *keptproject.Project
 	App     workload.App
 }
 
@@ -54,12 +55,12 @@ func (p *project) loadDeployed() {
 func (p *project) isCompletedByCluster() bool { return p.fetched != nil && p.deployed.Project != nil }
 
 // lacks reports whether an entry stands for files that this copy may not have.
-func (p *project) lacks(f workload.ProjectFile) bool {
+func (p *project) lacks(f keptproject.ProjectFile) bool {
 	return f.Omitted != "" && (f.Directory || !p.folder.exists(filepath.Join(p.dir, f.Path)))
 }
 
 // deployedFiles returns the entries of the deployed project that a mount of rel covers.
-func (p *project) deployedFiles(rel string) (files []workload.ProjectFile) {
+func (p *project) deployedFiles(rel string) (files []keptproject.ProjectFile) {
 	if p.deployed.Project == nil {
 		return nil
 	}
@@ -120,7 +121,7 @@ func (p *project) isUntouched(rel string) bool {
 
 func (p *project) differsFromDeployed(h *tar.Header) bool {
 	if h.Typeflag == tar.TypeDir {
-		within := func(f workload.ProjectFile) bool { return inside(f.Path, h.Name) }
+		within := func(f keptproject.ProjectFile) bool { return inside(f.Path, h.Name) }
 		return !slices.ContainsFunc(p.deployed.Project.Files, within)
 	}
 	kept := p.deployed.Project.File(h.Name)

@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/keptproject"
 )
 
 // The files that Piccolo adds to a fetched project. They reach no container.
@@ -25,27 +25,27 @@ const (
 
 // fetchedProject is the content of a FetchedFile.
 type fetchedProject struct {
-	workload.ProjectOptions
+	keptproject.ProjectOptions
 	Main string `json:"main"`
 	// Omitted lists the entries that have no content.
-	Omitted []workload.ProjectFile `json:"omitted,omitempty"`
+	Omitted []keptproject.ProjectFile `json:"omitted,omitempty"`
 }
 
 // WriteProject writes a kept project to an empty directory, from which Load reads the same app.
-func WriteProject(dir *os.Root, p workload.Project) error {
+func WriteProject(dir *os.Root, p keptproject.Project) error {
 	if err := p.Validate(); err != nil {
 		return err
 	}
 	mark := fetchedProject{ProjectOptions: p.Options, Main: p.Main}
 	for _, f := range p.Files {
 		if f.Omitted != "" {
-			f.Changed = workload.ProjectChange{}
+			f.Changed = keptproject.ProjectChange{}
 			mark.Omitted = append(mark.Omitted, f)
 		}
 	}
 	// The mark comes first, so that an interrupted copy never passes for a complete project.
 	text, _ := json.MarshalIndent(mark, "", "  ") // plain data always marshals
-	if err := WriteFile(dir, workload.ProjectFile{Path: FetchedFile, Text: string(text) + "\n"}); err != nil {
+	if err := WriteFile(dir, keptproject.ProjectFile{Path: FetchedFile, Text: string(text) + "\n"}); err != nil {
 		return err
 	}
 	for _, f := range p.Files {
@@ -61,7 +61,7 @@ func WriteProject(dir *os.Root, p workload.Project) error {
 
 // WriteFile creates a file of a project, and fails if it exists. It ignores the umask, because containers get the
 // modes.
-func WriteFile(dir *os.Root, f workload.ProjectFile) error {
+func WriteFile(dir *os.Root, f keptproject.ProjectFile) error {
 	if f.Directory {
 		return makeDirectory(dir, f.Path)
 	}

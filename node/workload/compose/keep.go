@@ -16,10 +16,11 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// The values of workload.ProjectFile.Omitted.
+// The values of keptproject.ProjectFile.Omitted.
 const (
 	omittedSecret     = "secret"
 	omittedPrivate    = "not readable for everyone"
@@ -33,8 +34,8 @@ const (
 // collector selects the files that the cluster keeps of a project.
 type collector struct {
 	*project
-	out     workload.Project
-	entries map[string]workload.ProjectFile
+	out     keptproject.Project
+	entries map[string]keptproject.ProjectFile
 	// size is that of the texts in JSON.
 	size    int
 	secrets []fs.FileInfo
@@ -51,13 +52,13 @@ type mountedPath struct {
 
 // collect returns the project for the cluster to keep, or nil if it has no Compose file on disk or exceeds the limits.
 // selected lists the services that are deployed, or is empty for all.
-func (p *project) collect(selected []string) *workload.Project {
+func (p *project) collect(selected []string) *keptproject.Project {
 	notOnDisk := func(s *source) bool { return s.path == "-" || !p.isRegular(s.path) }
 	if p.askDeployed == nil || p.compose == nil || slices.ContainsFunc(p.sources, notOnDisk) {
 		return nil
 	}
-	c := &collector{project: p, entries: map[string]workload.ProjectFile{}}
-	c.out.Options = workload.ProjectOptions{Name: p.compose.Name, Named: p.explicit}
+	c := &collector{project: p, entries: map[string]keptproject.ProjectFile{}}
+	c.out.Options = keptproject.ProjectOptions{Name: p.compose.Name, Named: p.explicit}
 	c.findMounts(selected)
 	c.addSecrets()
 	c.addComposeFiles()
@@ -95,7 +96,7 @@ func (p *project) isRegular(file string) bool {
 // projectPath returns the path of a file in the project, or "" if a kept project cannot have it.
 func (p *project) projectPath(file string) string {
 	rel := filepath.ToSlash(display(file, p.dir))
-	return only(workload.ValidProjectPath(rel), rel)
+	return only(keptproject.ValidProjectPath(rel), rel)
 }
 
 // relativePath is like projectPath, but the result may leave the project.
@@ -142,7 +143,7 @@ func (c *collector) addSecrets() {
 			c.secrets = append(c.secrets, info)
 		}
 		if rel := c.projectPath(secret.File); rel != "" {
-			c.add(workload.ProjectFile{Path: rel, Omitted: omittedSecret})
+			c.add(keptproject.ProjectFile{Path: rel, Omitted: omittedSecret})
 		}
 	}
 }
@@ -186,24 +187,24 @@ func (c *collector) addFile(rel string) bool {
 }
 
 // read is like readText, but omits the files of secrets, under any name.
-func (c *collector) read(rel string) workload.ProjectFile {
+func (c *collector) read(rel string) keptproject.ProjectFile {
 	f, info := c.readText(rel)
 	if slices.ContainsFunc(c.secrets, func(secret fs.FileInfo) bool { return os.SameFile(secret, info) }) {
-		return workload.ProjectFile{Path: rel, Omitted: omittedSecret}
+		return keptproject.ProjectFile{Path: rel, Omitted: omittedSecret}
 	}
 	return f
 }
 
-func (p *project) readText(rel string) (workload.ProjectFile, fs.FileInfo) {
+func (p *project) readText(rel string) (keptproject.ProjectFile, fs.FileInfo) {
 	file := filepath.Join(p.dir, rel)
-	f := workload.ProjectFile{Path: rel}
+	f := keptproject.ProjectFile{Path: rel}
 	info, err := p.folder.stat(file)
 	switch {
 	case err != nil:
 		f.Omitted = omittedAbsent
 	case !info.Mode().IsRegular():
 		f.Omitted = omittedBinary
-	case info.Size() > workload.MaxProjectFile:
+	case info.Size() > keptproject.MaxProjectFile:
 		f.Omitted = omittedLarge
 	}
 	if f.Omitted != "" {
@@ -213,7 +214,7 @@ func (p *project) readText(rel string) (workload.ProjectFile, fs.FileInfo) {
 	switch {
 	case err != nil:
 		f.Omitted = omittedUnreadable
-	case !workload.IsText(string(content)):
+	case !keptproject.IsText(string(content)):
 		f.Omitted = omittedBinary
 	default:
 		f.Text = string(content)
@@ -224,13 +225,13 @@ func (p *project) readText(rel string) (workload.ProjectFile, fs.FileInfo) {
 }
 
 // add adds an entry unless its path has one. It omits a text that does not fit.
-func (c *collector) add(f workload.ProjectFile) {
+func (c *collector) add(f keptproject.ProjectFile) {
 	if _, ok := c.entries[f.Path]; ok {
 		return
 	}
 	encoded, _ := json.Marshal(f.Text) // cannot fail
-	if f.Text != "" && c.size+len(encoded) > workload.MaxProjectText {
-		f = workload.ProjectFile{Path: f.Path, Omitted: omittedLarge}
+	if f.Text != "" && c.size+len(encoded) > keptproject.MaxProjectText {
+		f = keptproject.ProjectFile{Path: f.Path, Omitted: omittedLarge}
 	} else if f.Text != "" {
 		c.size += len(encoded)
 	}
@@ -238,7 +239,7 @@ func (c *collector) add(f workload.ProjectFile) {
 }
 
 func (c *collector) omitDirectory(rel, why string) {
-	c.entries[rel] = workload.ProjectFile{Path: rel, Directory: true, Omitted: why}
+	c.entries[rel] = keptproject.ProjectFile{Path: rel, Directory: true, Omitted: why}
 }
 
 // carry takes over the deployed project's entries for a path, and reports whether there are any. Unless all is set,
@@ -285,7 +286,7 @@ func (c *collector) addMounts() {
 	for _, m := range unchanged {
 		listed := slices.ContainsFunc(listings, func(l listing) bool { return l.rel == m.rel })
 		if !listed && !c.carry(m.rel, true) && !m.writable {
-			c.add(workload.ProjectFile{Path: m.rel, Directory: true, Omitted: omittedAbsent})
+			c.add(keptproject.ProjectFile{Path: m.rel, Directory: true, Omitted: omittedAbsent})
 		}
 	}
 }
@@ -330,24 +331,24 @@ func (c *collector) addEntries(root string, entries []*tar.Header) {
 	for _, h := range entries {
 		isDir := h.Typeflag == tar.TypeDir
 		private := h.Mode&0o004 == 0 && (!isDir || c.folder == "") // an upload's directories have no modes
-		full := len(c.entries) >= workload.MaxProjectFiles && h.Name != root
+		full := len(c.entries) >= keptproject.MaxProjectFiles && h.Name != root
 		switch {
 		case hidden[path.Dir(h.Name)]:
 			hidden[h.Name] = true
-		case full, !workload.ValidProjectPath(h.Name):
+		case full, !keptproject.ValidProjectPath(h.Name):
 			c.omitDirectory(root, omittedRest)
 		case private:
 			hidden[h.Name] = true
-			c.add(workload.ProjectFile{Path: h.Name, Directory: isDir, Omitted: omittedPrivate})
+			c.add(keptproject.ProjectFile{Path: h.Name, Directory: isDir, Omitted: omittedPrivate})
 		case isDir && hasEntries[h.Name]:
 		case isDir:
-			c.add(workload.ProjectFile{Path: h.Name, Directory: true})
+			c.add(keptproject.ProjectFile{Path: h.Name, Directory: true})
 		case h.Typeflag != tar.TypeReg:
-			c.add(workload.ProjectFile{Path: h.Name, Omitted: omittedBinary})
+			c.add(keptproject.ProjectFile{Path: h.Name, Omitted: omittedBinary})
 		default:
 			f := c.read(h.Name)
 			if privateKey.MatchString(f.Text) {
-				f = workload.ProjectFile{Path: h.Name, Omitted: omittedSecret}
+				f = keptproject.ProjectFile{Path: h.Name, Omitted: omittedSecret}
 			}
 			c.add(f)
 		}

@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/keptproject"
 )
 
 func openDirectory(t *testing.T) *os.Root {
@@ -27,7 +28,7 @@ func loadOriginal(t *testing.T, o compose.Options, files map[string]string) comp
 	t.Helper()
 	dir := openDirectory(t)
 	for name, text := range files {
-		runtest.OK(t, compose.WriteFile(dir, workload.ProjectFile{Path: filepath.Join("home", name), Text: text}))
+		runtest.OK(t, compose.WriteFile(dir, keptproject.ProjectFile{Path: filepath.Join("home", name), Text: text}))
 	}
 	o.Dir = filepath.Join(dir.Name(), "home")
 	for _, list := range [][]string{o.Files, o.EnvFiles} {
@@ -44,7 +45,7 @@ func loadOriginal(t *testing.T, o compose.Options, files map[string]string) comp
 	return read
 }
 
-func loadFetched(t *testing.T, original compose.Result, added ...workload.ProjectFile) (compose.Result, error) {
+func loadFetched(t *testing.T, original compose.Result, added ...keptproject.ProjectFile) (compose.Result, error) {
 	t.Helper()
 	dir := openDirectory(t)
 	runtest.OK(t, compose.WriteProject(dir, *original.Project))
@@ -68,7 +69,7 @@ func layeredSite() map[string]string {
 
 func TestFetchedProjectLoadsAsItsOriginal(t *testing.T) {
 	many := map[string]string{"compose.yaml": layeredSite()["compose.yaml"]}
-	for i := range 2 * workload.MaxProjectFiles {
+	for i := range 2 * keptproject.MaxProjectFiles {
 		many[fmt.Sprintf("site/%d/%d.html", i%7, i)] = strings.Repeat("<p>", 500)
 	}
 	for name, test := range map[string]struct {
@@ -137,7 +138,7 @@ func TestFetchedProjectLoadsAsItsOriginal(t *testing.T) {
 
 func TestFetchedProjectIsRefusedIfFilesWouldBeLost(t *testing.T) {
 	original := loadOriginal(t, compose.Options{}, layeredSite())
-	_, err := loadFetched(t, original, workload.ProjectFile{Path: "site/new.html"})
+	_, err := loadFetched(t, original, keptproject.ProjectFile{Path: "site/new.html"})
 	if want := "not all of it was fetched"; !strings.Contains(fmt.Sprint(err), want) {
 		t.Errorf("a new file in a large directory: got %v, want %q", err, want)
 	}

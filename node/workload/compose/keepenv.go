@@ -14,7 +14,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	"go.yaml.in/yaml/v4"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/keptproject"
 )
 
 // inputs records where a Load has taken its variables from.
@@ -131,7 +131,7 @@ func (c *collector) addEnvFile(file string) string {
 		for _, definition := range line.FindAllString(f.Text, -1) {
 			_, err := parseEnv(definition, c.env.Resolve)
 			if err != nil || mounted { // the value continues on the next line, or a service needs the whole file
-				f = workload.ProjectFile{Path: rel, Omitted: omittedSecret}
+				f = keptproject.ProjectFile{Path: rel, Omitted: omittedSecret}
 			}
 		}
 		f.Text = line.ReplaceAllLiteralString(f.Text, "# "+name+secretComment)
@@ -173,7 +173,7 @@ func (c *collector) addVariables(provided types.Mapping) {
 		return
 	}
 	const heading = "# The deploy took these variables from outside the project. They override .env.\n"
-	c.add(workload.ProjectFile{Path: VariablesFile, Text: heading + text.String(), Private: true})
+	c.add(keptproject.ProjectFile{Path: VariablesFile, Text: heading + text.String(), Private: true})
 	c.require(filepath.Join(c.dir, VariablesFile))
 }
 

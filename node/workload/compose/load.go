@@ -22,6 +22,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -67,7 +68,7 @@ type Result struct {
 	// Text is the first Compose file, for App.Original. It is empty if the file is too large for that.
 	Text string
 	// Project has the files for App.Project, or is nil if they cannot be kept; see Options.Deployed.
-	Project *workload.Project
+	Project *keptproject.Project
 	// Warnings is sorted by location.
 	Warnings []Finding
 	// Files holds the configs and secrets to create in the cluster before the app, sorted by kind and name.

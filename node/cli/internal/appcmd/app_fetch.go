@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/keptproject"
 )
 
 // AppFetchCommand returns `piccolo app fetch`.
@@ -68,9 +69,9 @@ type fetchResult struct {
 }
 
 type fetchedFile struct {
-	Path    string                 `json:"path"`
-	State   string                 `json:"state"`
-	Changed workload.ProjectChange `json:"changed,omitzero"`
+	Path    string                    `json:"path"`
+	State   string                    `json:"state"`
+	Changed keptproject.ProjectChange `json:"changed,omitzero"`
 	// Lines is a unified diff from the local file to the cluster's.
 	Lines []string `json:"lines,omitempty"`
 }
@@ -103,7 +104,7 @@ func (a *Commands) fetchApp(c *ucli.Context, conn *client.HTTP, args []string) e
 	return a.Print(out, func(w io.Writer) { a.fetchPage(w, out) })
 }
 
-func (a *Commands) defaultFetchDir(name string, project workload.Project) string {
+func (a *Commands) defaultFetchDir(name string, project keptproject.Project) string {
 	here, _ := compose.Identify(compose.Options{Dir: ".", Env: a.Environment()}) // zero if there is no project
 	if here.App == name || a.projectBaseline(".", project).Version != 0 || isEmptyProject(".") {
 		return "."
@@ -117,7 +118,7 @@ func isEmptyProject(dir string) bool {
 	return err == nil && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != ".git" })
 }
 
-func omittedFiles(project workload.Project) map[string]string {
+func omittedFiles(project keptproject.Project) map[string]string {
 	omitted := map[string]string{}
 	for _, f := range project.Files {
 		if f.Omitted != "" {
@@ -133,7 +134,7 @@ func omittedFiles(project workload.Project) map[string]string {
 	return omitted
 }
 
-func (a *Commands) fetchInto(out *fetchResult, project workload.Project, update bool) error {
+func (a *Commands) fetchInto(out *fetchResult, project keptproject.Project, update bool) error {
 	if err := project.Validate(); err != nil {
 		return err
 	}
@@ -162,7 +163,7 @@ func (a *Commands) fetchInto(out *fetchResult, project workload.Project, update 
 }
 
 // compareProject lists the files that differ, and updates those that have changed only in the cluster.
-func (a *Commands) compareProject(out *fetchResult, dir *os.Root, project workload.Project, update bool) error {
+func (a *Commands) compareProject(out *fetchResult, dir *os.Root, project keptproject.Project, update bool) error {
 	baseline := a.projectBaseline(out.Dir, project)
 	_, err := dir.Stat(compose.FetchedFile)
 	isOriginal := err != nil
@@ -209,12 +210,12 @@ func (a *Commands) compareProject(out *fetchResult, dir *os.Root, project worklo
 
 // lacksDirectoryOf reports whether a file is in a read-only directory that dir lacks, and that was not kept whole.
 // A deploy would take a part of that directory for all of it.
-func lacksDirectoryOf(dir *os.Root, project workload.Project, path string) bool {
+func lacksDirectoryOf(dir *os.Root, project keptproject.Project, path string) bool {
 	for _, mounted := range project.Uploads {
 		if _, err := dir.Stat(mounted); err == nil || !workload.PathWithin(path, mounted) {
 			continue
 		}
-		omitted := func(f workload.ProjectFile) bool { return f.Omitted != "" && workload.PathWithin(f.Path, mounted) }
+		omitted := func(f keptproject.ProjectFile) bool { return f.Omitted != "" && workload.PathWithin(f.Path, mounted) }
 		if slices.ContainsFunc(project.Files, omitted) {
 			return true
 		}
@@ -223,7 +224,7 @@ func lacksDirectoryOf(dir *os.Root, project workload.Project, path string) bool 
 }
 
 // compareFile decides which side has changed a file that differs.
-func compareFile(local, kept workload.ProjectFile, baseline deploy.Baseline) string {
+func compareFile(local, kept keptproject.ProjectFile, baseline deploy.Baseline) string {
 	neverHere := local.Path == "" && baseline.Sums[kept.Path] == ""
 	unedited := neverHere || local.HasText() && baseline.Has(kept.Path, local.Text)
 	switch {
@@ -238,22 +239,22 @@ func compareFile(local, kept workload.ProjectFile, baseline deploy.Baseline) str
 }
 
 // readLocalFile returns the zero value for a missing file, and no text for one that the cluster would not keep.
-func readLocalFile(dir *os.Root, path string) workload.ProjectFile {
+func readLocalFile(dir *os.Root, path string) keptproject.ProjectFile {
 	if _, err := dir.Lstat(path); errors.Is(err, fs.ErrNotExist) {
-		return workload.ProjectFile{}
+		return keptproject.ProjectFile{}
 	}
-	other := workload.ProjectFile{Path: path, Omitted: "not a small text file"}
-	if info, err := dir.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > workload.MaxProjectFile {
+	other := keptproject.ProjectFile{Path: path, Omitted: "not a small text file"}
+	if info, err := dir.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > keptproject.MaxProjectFile {
 		return other
 	}
 	text, err := dir.ReadFile(path)
-	if err != nil || !workload.IsText(string(text)) {
+	if err != nil || !keptproject.IsText(string(text)) {
 		return other
 	}
-	return workload.ProjectFile{Path: path, Text: string(text)}
+	return keptproject.ProjectFile{Path: path, Text: string(text)}
 }
 
-func replaceLocalFile(dir *os.Root, local, kept workload.ProjectFile) error {
+func replaceLocalFile(dir *os.Root, local, kept keptproject.ProjectFile) error {
 	if local.Path == "" {
 		return compose.WriteFile(dir, kept)
 	}

@@ -21,6 +21,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"
 )
@@ -164,7 +165,7 @@ func withSources(ctx context.Context, conn *client.HTTP, app workload.App, read 
 	if err == nil && topology.Understood(masters, workload.OriginalFormat, "") == nil {
 		app.Original = read.Text
 	}
-	if err == nil && topology.Understood(masters, workload.ProjectFormat, "") == nil {
+	if err == nil && topology.Understood(masters, keptproject.ProjectFormat, "") == nil {
 		app.Project = read.Project
 	}
 	return app

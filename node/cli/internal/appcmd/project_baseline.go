@@ -19,8 +19,8 @@ import (
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/kit"
-	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -82,7 +82,7 @@ func (a *Commands) rememberDeploy(ctx context.Context, conn *client.HTTP, read c
 }
 
 // baselinePath returns the file with the baseline of a directory, or "" if the user has no home directory.
-func (a *Commands) baselinePath(dir string, project workload.Project) string {
+func (a *Commands) baselinePath(dir string, project keptproject.Project) string {
 	dir, err := filepath.Abs(dir)
 	if err == nil {
 		dir, err = filepath.EvalSymlinks(dir)
@@ -94,7 +94,7 @@ func (a *Commands) baselinePath(dir string, project workload.Project) string {
 	return filepath.Join(filepath.Dir(a.ContextsPath()), "projects", name)
 }
 
-func (a *Commands) projectBaseline(dir string, project workload.Project) deploy.Baseline {
+func (a *Commands) projectBaseline(dir string, project keptproject.Project) deploy.Baseline {
 	var b deploy.Baseline
 	text, err := os.ReadFile(a.baselinePath(dir, project))
 	if err != nil || json.Unmarshal(text, &b) != nil {
@@ -104,7 +104,7 @@ func (a *Commands) projectBaseline(dir string, project workload.Project) deploy.
 }
 
 // saveProjectBaseline ignores errors, because an outdated baseline only causes a needless warning.
-func (a *Commands) saveProjectBaseline(dir string, project workload.Project) {
+func (a *Commands) saveProjectBaseline(dir string, project keptproject.Project) {
 	path := a.baselinePath(dir, project)
 	if path == "" || a.projectBaseline(dir, project).Version == project.Changed.Version {
 		return

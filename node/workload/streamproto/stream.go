@@ -1,4 +1,4 @@
-package workload
+package streamproto
 
 import (
 	"encoding/json"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/workload/metrics"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -96,10 +97,13 @@ type StreamRequest struct {
 	Logs *LogRequest  `json:"logs,omitempty"`
 	Exec *ExecRequest `json:"exec,omitempty"`
 	// Free asks the node to check that this address is unused on its LAN.
-	Free    string          `json:"free,omitempty"`
-	Scrape  *ScrapeRequest  `json:"scrape,omitempty"`
-	Feature *FeatureRequest `json:"feature,omitempty"`
+	Free    string                 `json:"free,omitempty"`
+	Scrape  *metrics.ScrapeRequest `json:"scrape,omitempty"`
+	Feature *FeatureRequest        `json:"feature,omitempty"`
 }
+
+// MaxFeatureBytes limits the name and body of a FeatureRequest. A feature's part of a report has the same limit.
+const MaxFeatureBytes = 128 << 10
 
 // FeatureRequest calls the handler that a feature has registered on a node.
 type FeatureRequest struct {

@@ -1,4 +1,4 @@
-package workload_test
+package backuprecord_test
 
 import (
 	"slices"
@@ -6,23 +6,23 @@ import (
 
 	"pgregory.net/rapid"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 )
 
 // The order of the subs does not matter, and a sub that joins or leaves changes at most one holder.
 func TestBackupHoldersAreStable(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		subs := rapid.SliceOfNDistinct(rapid.StringMatching(`n-[0-9a-f]{12}`), 0, 12, rapid.ID).Draw(t, "subs")
-		got := workload.Holders(subs)
-		if len(got) != min(len(subs), workload.HoldersWanted) {
-			t.Fatalf("%d of %d subs are holders, want %d", len(got), len(subs), min(len(subs), workload.HoldersWanted))
+		got := backuprecord.Holders(subs)
+		if len(got) != min(len(subs), backuprecord.HoldersWanted) {
+			t.Fatalf("%d of %d subs are holders, want %d", len(got), len(subs), min(len(subs), backuprecord.HoldersWanted))
 		}
 		shuffled := rapid.Permutation(subs).Draw(t, "order")
-		if again := workload.Holders(shuffled); !slices.Equal(got, again) {
+		if again := backuprecord.Holders(shuffled); !slices.Equal(got, again) {
 			t.Fatalf("holders of the shuffled subs = %v, want %v", again, got)
 		}
 		for i, gone := range subs {
-			left := workload.Holders(slices.Delete(slices.Clone(subs), i, i+1))
+			left := backuprecord.Holders(slices.Delete(slices.Clone(subs), i, i+1))
 			for _, id := range got {
 				if id != gone && !slices.Contains(left, id) {
 					t.Fatalf("holders without %s = %v, want the rest of %v kept", gone, left, got)

@@ -1,4 +1,4 @@
-package workload
+package keptproject
 
 import (
 	"encoding/json"
