@@ -14,6 +14,8 @@ import (
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
@@ -31,7 +33,7 @@ type Uplink interface {
 	// Plan confirms the applied revision and returns a newer plan, or nil if there is none.
 	Plan(ctx context.Context, node string, applied int64, applyError string) (*workload.Plan, error)
 	// Stream opens a stream that the master requested. The stream stays open until ctx is done.
-	Stream(ctx context.Context, node string, id uint64) (workload.Wire, error)
+	Stream(ctx context.Context, node string, id uint64) (streamproto.Wire, error)
 	Close() error
 }
 
@@ -153,7 +155,7 @@ type Agent struct {
 	conditions  topology.Reasons
 	findings    []readiness.Result
 	warnings    map[string]warning // by kind
-	upgrade     *workload.UpgradeProgress
+	upgrade     *upgradeplan.UpgradeProgress
 	newestPlan  int64
 	reportSeq   uint64
 	// retryPlan is when a rejected plan may be retried; refusals is the backoff between retries.

@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/readiness"
@@ -63,7 +64,7 @@ type fakeMaster struct {
 	open     int
 	cut      func(error) // ends the newest session
 	notices  chan workload.Notice
-	streams  map[uint64]workload.Wire
+	streams  map[uint64]streamproto.Wire
 	// history is what it has taken up to cursor, and order what came when. It fails
 	// with historyErr before it takes a batch, and with historyLost afterwards. Of one
 	// it takes historyRoom entries, all where that is 0.
@@ -200,12 +201,12 @@ func (l *fakeLink) Plan(_ context.Context, _ string, applied int64, applyError s
 	return &p, nil
 }
 
-func (l *fakeLink) Stream(_ context.Context, _ string, id uint64) (workload.Wire, error) {
+func (l *fakeLink) Stream(_ context.Context, _ string, id uint64) (streamproto.Wire, error) {
 	l.m.mu.Lock()
 	defer l.m.mu.Unlock()
 	mine, theirs := stream.Pipe()
 	if l.m.streams == nil {
-		l.m.streams = map[uint64]workload.Wire{}
+		l.m.streams = map[uint64]streamproto.Wire{}
 	}
 	l.m.streams[id] = theirs
 	return mine, nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -314,7 +315,7 @@ func (l *modelLink) Plan(ctx context.Context, _ string, applied int64, _ string)
 	return p, nil
 }
 
-func (l *modelLink) Stream(context.Context, string, uint64) (workload.Wire, error) {
+func (l *modelLink) Stream(context.Context, string, uint64) (streamproto.Wire, error) {
 	return nil, fmt.Errorf("stream: %w", topology.ErrInvalid)
 }
 

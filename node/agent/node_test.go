@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 )
 
 // testNode does what its functions say, and nothing where they are nil.
@@ -46,7 +47,7 @@ func (n *testNode) OnEvent(kind, message string) {
 
 func (*testNode) SetNewestPlan(int64)                        {}
 func (*testNode) SetContainers([]workload.Container)         {}
-func (*testNode) HeldBackup() *workload.Held                 { return nil }
+func (*testNode) HeldBackup() *backuprecord.Held             { return nil }
 func (*testNode) KeepBackup(int64)                           {}
 func (*testNode) Subnets() []string                          { return nil }
 func (*testNode) LANs() []string                             { return nil }

@@ -10,6 +10,8 @@ import (
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/store/outbox"
@@ -88,7 +90,7 @@ type Features interface {
 	// Contest receives each plan that the node does not apply because it keeps its own.
 	Contest(workload.Plan)
 	Reports() map[string]json.RawMessage
-	Serve(ctx context.Context, c *stream.Conn, r workload.FeatureRequest) workload.StreamEnd
+	Serve(ctx context.Context, c *stream.Conn, r streamproto.FeatureRequest) streamproto.StreamEnd
 }
 
 // Identity describes the node to the masters.
@@ -143,7 +145,7 @@ type Node interface {
 	ObserveTime(t time.Time)
 	// HeldBackup returns the backup that the node holds for the masters, or nil. KeepBackup requests that the node
 	// fetch and hold the backup of a store revision.
-	HeldBackup() *workload.Held
+	HeldBackup() *backuprecord.Held
 	KeepBackup(revision int64)
 	// Subnets returns the subnets that the node is in or has a route to. LANs returns those with a working link.
 	// HeldAddresses returns the cluster addresses assigned to the node.

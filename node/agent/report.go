@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/sshhint"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
@@ -279,7 +280,7 @@ func (a *Agent) Warn(kind, message, hint string) {
 }
 
 // SetUpgrade reports the progress of the plan's upgrade to the masters. p is nil if there is no upgrade.
-func (a *Agent) SetUpgrade(p *workload.UpgradeProgress) {
+func (a *Agent) SetUpgrade(p *upgradeplan.UpgradeProgress) {
 	a.mu.Lock()
 	changed := !reflect.DeepEqual(a.upgrade, p)
 	a.upgrade = p

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/metrics"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -16,7 +17,7 @@ import (
 const scrapeTime = 9 * time.Second
 
 // scrape fetches the metrics of an instance and copies them to the writer.
-func (a *Agent) scrape(ctx context.Context, to io.Writer, r workload.ScrapeRequest) error {
+func (a *Agent) scrape(ctx context.Context, to io.Writer, r metrics.ScrapeRequest) error {
 	all := a.Instances()
 	i := slices.IndexFunc(all, func(s workload.InstanceStatus) bool { return s.ID == r.Instance && s.PID > 0 })
 	containers := a.Processes()
@@ -45,9 +46,9 @@ func (a *Agent) scrape(ctx context.Context, to io.Writer, r workload.ScrapeReque
 	if answer.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s returned status %d for %s", r.Instance, answer.StatusCode, r.Endpoint.Path)
 	}
-	n, err := io.Copy(to, io.LimitReader(answer.Body, workload.MaxScrape+1))
-	if n > workload.MaxScrape {
-		return fmt.Errorf("the metrics of %s exceed %d bytes", r.Instance, workload.MaxScrape)
+	n, err := io.Copy(to, io.LimitReader(answer.Body, metrics.MaxScrape+1))
+	if n > metrics.MaxScrape {
+		return fmt.Errorf("the metrics of %s exceed %d bytes", r.Instance, metrics.MaxScrape)
 	}
 	return err
 }

@@ -13,13 +13,13 @@ import (
 	"unicode/utf8"
 
 	"piccolo.io/piccolo/node/host/stream"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"
 )
 
 // maxStreams limits the open streams on this node, including those of local users.
-const maxStreams = workload.MaxNodeStreams
+const maxStreams = streamproto.MaxNodeStreams
 
 // Streams provides container logs and exec. podman.Engine implements it.
 type Streams interface {
@@ -29,7 +29,7 @@ type Streams interface {
 
 // OpenStream opens a stream for a local user, as if a master had requested it. The stream stays open until the returned
 // wire is closed.
-func (a *Agent) OpenStream(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
+func (a *Agent) OpenStream(ctx context.Context, node string, r streamproto.StreamRequest) (streamproto.Wire, error) {
 	if node != a.opts.Identity.ID {
 		return nil, fmt.Errorf("open a stream to node %s: %w: this node can only open streams to its own containers",
 			node, topology.ErrInvalid)
@@ -40,7 +40,7 @@ func (a *Agent) OpenStream(ctx context.Context, node string, r workload.StreamRe
 }
 
 // openStream opens a stream that the master requested. The stream ends with the session.
-func (s *session) openStream(ctx context.Context, o workload.Open) {
+func (s *session) openStream(ctx context.Context, o streamproto.Open) {
 	w, err := s.link.Stream(ctx, s.a.opts.Identity.ID, o.ID)
 	if err != nil {
 		s.a.opts.Logger.Warn("cannot open stream", "master", s.master, "error", err)
@@ -50,15 +50,15 @@ func (s *session) openStream(ctx context.Context, o workload.Open) {
 }
 
 // serve handles a stream request and closes the stream.
-func (a *Agent) serve(ctx context.Context, w workload.Wire, r workload.StreamRequest) {
+func (a *Agent) serve(ctx context.Context, w streamproto.Wire, r streamproto.StreamRequest) {
 	c := stream.NewConn(w)
 	defer func() { _ = c.Close() }()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	var watching sync.WaitGroup
-	end := workload.StreamEnd{
-		Fault:   workload.FaultTooMany,
+	end := streamproto.StreamEnd{
+		Fault:   streamproto.FaultTooMany,
 		Message: fmt.Sprintf("too many open streams on this node: the limit is %d", maxStreams),
 	}
 	select {
@@ -87,7 +87,7 @@ func (a *Agent) serve(ctx context.Context, w workload.Wire, r workload.StreamReq
 }
 
 // answer executes a stream request and returns its outcome.
-func (a *Agent) answer(ctx context.Context, c *stream.Conn, r workload.StreamRequest) workload.StreamEnd {
+func (a *Agent) answer(ctx context.Context, c *stream.Conn, r streamproto.StreamRequest) streamproto.StreamEnd {
 	var code int
 	err := r.Validate()
 	switch {
@@ -98,37 +98,37 @@ func (a *Agent) answer(ctx context.Context, c *stream.Conn, r workload.StreamReq
 		return a.opts.Features.Serve(ctx, c, *r.Feature)
 	case r.Free != "":
 		if err := a.opts.Node.CheckAddress(ctx, r.Free); err != nil {
-			return workload.StreamEnd{Fault: workload.FaultConflict, Message: err.Error()}
+			return streamproto.StreamEnd{Fault: streamproto.FaultConflict, Message: err.Error()}
 		}
 	case r.Scrape != nil:
-		err = a.scrape(ctx, c.Writer(workload.PieceStdout), *r.Scrape)
+		err = a.scrape(ctx, c.Writer(streamproto.PieceStdout), *r.Scrape)
 	case r.Logs != nil:
 		err = a.logs(ctx, c, *r.Logs)
 	default:
 		code, err = a.exec(ctx, c, *r.Exec)
 	}
 	if err != nil {
-		return workload.StreamEnd{Fault: faultOf(err), Message: err.Error()}
+		return streamproto.StreamEnd{Fault: faultOf(err), Message: err.Error()}
 	}
-	return workload.StreamEnd{ExitCode: code}
+	return streamproto.StreamEnd{ExitCode: code}
 }
 
-func faultOf(err error) workload.Fault {
+func faultOf(err error) streamproto.Fault {
 	switch {
 	case errors.Is(err, topology.ErrInvalid), errors.Is(err, podman.ErrBadSpec):
-		return workload.FaultInvalid
+		return streamproto.FaultInvalid
 	case errors.Is(err, podman.ErrNotFound), errors.Is(err, podman.ErrNoCommand):
-		return workload.FaultNotFound
+		return streamproto.FaultNotFound
 	case errors.Is(err, podman.ErrConflict):
-		return workload.FaultConflict
+		return streamproto.FaultConflict
 	case errors.Is(err, podman.ErrDown), errors.Is(err, context.Canceled):
-		return workload.FaultUnavailable
+		return streamproto.FaultUnavailable
 	}
-	return workload.FaultFailed
+	return streamproto.FaultFailed
 }
 
 // logs sends a container's log as newline-delimited JSON.
-func (a *Agent) logs(ctx context.Context, c *stream.Conn, r workload.LogRequest) error {
+func (a *Agent) logs(ctx context.Context, c *stream.Conn, r streamproto.LogRequest) error {
 	o := podman.LogOptions{Follow: r.Follow, Tail: max(0, r.Tail), Since: r.Since, Until: r.Until}
 	if r.Tail == 0 { // to Podman, 0 means all lines
 		if !r.Follow {
@@ -138,16 +138,16 @@ func (a *Agent) logs(ctx context.Context, c *stream.Conn, r workload.LogRequest)
 			o.Since = now
 		}
 	}
-	out := newBatch(func(b []byte) error { return c.Write(workload.PieceStdout, b) })
+	out := newBatch(func(b []byte) error { return c.Write(streamproto.PieceStdout, b) })
 	err := a.opts.Streams.Logs(ctx, r.Container, o, func(l podman.LogLine) error {
-		if end := workload.MaxLogText; len(l.Text) > end {
-			for end > workload.MaxLogText-utf8.UTFMax && !utf8.RuneStart(l.Text[end]) { // do not split a rune
+		if end := streamproto.MaxLogText; len(l.Text) > end {
+			for end > streamproto.MaxLogText-utf8.UTFMax && !utf8.RuneStart(l.Text[end]) { // do not split a rune
 				end--
 			}
 			l.Text = l.Text[:end] + "…"
 		}
 		valid := strings.ToValidUTF8(l.Text, "\uFFFD")
-		b, err := json.Marshal(workload.LogLine{Time: l.Time, Stream: string(l.Stream), Text: valid})
+		b, err := json.Marshal(streamproto.LogLine{Time: l.Time, Stream: string(l.Stream), Text: valid})
 		if err != nil {
 			return err
 		}
@@ -161,7 +161,7 @@ func (a *Agent) logs(ctx context.Context, c *stream.Conn, r workload.LogRequest)
 }
 
 // exec runs a command in a container, connected to the stream.
-func (a *Agent) exec(ctx context.Context, c *stream.Conn, r workload.ExecRequest) (int, error) {
+func (a *Agent) exec(ctx context.Context, c *stream.Conn, r streamproto.ExecRequest) (int, error) {
 	in, typed := io.Pipe()
 	sizes := make(chan podman.Size, 1)
 	go func() { // exits when the stream ends
@@ -172,11 +172,11 @@ func (a *Agent) exec(ctx context.Context, c *stream.Conn, r workload.ExecRequest
 				return
 			}
 			switch p.Kind {
-			case workload.PieceStdin:
+			case streamproto.PieceStdin:
 				_, _ = typed.Write(p.Data) // the command may have stopped reading
-			case workload.PieceClosed:
+			case streamproto.PieceClosed:
 				_ = typed.Close()
-			case workload.PieceResize:
+			case streamproto.PieceResize:
 				select {
 				case <-sizes: // keep only the latest size
 				default:
@@ -189,7 +189,7 @@ func (a *Agent) exec(ctx context.Context, c *stream.Conn, r workload.ExecRequest
 	defer context.AfterFunc(ctx, func() { _ = in.CloseWithError(context.Canceled) })()
 	o := podman.ExecOptions{
 		Command: r.Command, Env: r.Variables(), User: r.User, WorkDir: r.WorkDir, TTY: r.TTY,
-		Stdout: c.Writer(workload.PieceStdout), Stderr: c.Writer(workload.PieceStderr),
+		Stdout: c.Writer(streamproto.PieceStdout), Stderr: c.Writer(streamproto.PieceStderr),
 		Size: podman.Size{Columns: r.Cols, Rows: r.Rows}, Resize: sizes,
 	}
 	if r.Stdin {
@@ -268,7 +268,7 @@ func (b *batch) run() {
 func (b *batch) write(line []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for len(b.buf) > 0 && len(b.buf)+len(line) > workload.MaxPiece && b.err == nil {
+	for len(b.buf) > 0 && len(b.buf)+len(line) > streamproto.MaxPiece && b.err == nil {
 		b.moved.Wait()
 	}
 	if b.err != nil {

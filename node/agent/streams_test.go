@@ -11,6 +11,7 @@ import (
 
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -27,7 +28,7 @@ func (talker) Logs(_ context.Context, id string, o podman.LogOptions, deliver fu
 	if id != "web" {
 		return fmt.Errorf("read the logs of container %s: %w", id, podman.ErrNotFound)
 	}
-	text := fmt.Sprintf("tail %d since %v \xff%s", o.Tail, !o.Since.IsZero(), strings.Repeat("€", workload.MaxLogText))
+	text := fmt.Sprintf("tail %d since %v \xff%s", o.Tail, !o.Since.IsZero(), strings.Repeat("€", streamproto.MaxLogText))
 	return deliver(podman.LogLine{Time: time.Unix(1, 0), Stream: podman.StreamErr, Text: text})
 }
 
@@ -52,7 +53,7 @@ func (talker) Exec(ctx context.Context, id string, o podman.ExecOptions) (int, e
 }
 
 // outcome is all that a stream says.
-func outcome(t *testing.T, c *stream.Conn) (out, errs bytes.Buffer, end workload.StreamEnd) {
+func outcome(t *testing.T, c *stream.Conn) (out, errs bytes.Buffer, end streamproto.StreamEnd) {
 	t.Helper()
 	for {
 		p, err := c.Next()
@@ -60,22 +61,22 @@ func outcome(t *testing.T, c *stream.Conn) (out, errs bytes.Buffer, end workload
 			t.Fatalf("no end: %v", err)
 		}
 		switch p.Kind {
-		case workload.PieceStdout:
+		case streamproto.PieceStdout:
 			out.Write(p.Data)
-		case workload.PieceStderr:
+		case streamproto.PieceStderr:
 			errs.Write(p.Data)
-		case workload.PieceEnd:
+		case streamproto.PieceEnd:
 			return out, errs, p.End
 		}
 	}
 }
 
-func exec(container string, command ...string) workload.StreamRequest {
-	return workload.StreamRequest{Exec: &workload.ExecRequest{Container: container, Command: command, Env: []string{"A=1"}, User: "me", WorkDir: "/x", TTY: true, Rows: 24, Cols: 80}}
+func exec(container string, command ...string) streamproto.StreamRequest {
+	return streamproto.StreamRequest{Exec: &streamproto.ExecRequest{Container: container, Command: command, Env: []string{"A=1"}, User: "me", WorkDir: "/x", TTY: true, Rows: 24, Cols: 80}}
 }
 
-func logs(container string, tail int, follow bool) workload.StreamRequest {
-	return workload.StreamRequest{Logs: &workload.LogRequest{Container: container, Tail: tail, Follow: follow}}
+func logs(container string, tail int, follow bool) streamproto.StreamRequest {
+	return streamproto.StreamRequest{Logs: &streamproto.LogRequest{Container: container, Tail: tail, Follow: follow}}
 }
 
 // TestStreams asks a board for all that can be asked, as its operator does.
@@ -83,25 +84,25 @@ func TestStreams(t *testing.T) {
 	b := newBoard(t, func(o *Options) { o.Streams = talker{} })
 	b.start()
 	for name, x := range map[string]struct {
-		r    workload.StreamRequest
+		r    streamproto.StreamRequest
 		out  string
 		errs string
-		end  workload.StreamEnd
+		end  streamproto.StreamEnd
 	}{
-		"command":        {exec("web", "ls"), "", "[ls] map[A:1] me /x false", workload.StreamEnd{ExitCode: 5}},
-		"not found":      {exec("web", "nosuch"), "", notFound, workload.StreamEnd{ExitCode: 127}},
-		"stopped":        {exec("stopped", "ls"), "", "", workload.StreamEnd{Fault: workload.FaultConflict, Message: "the container is not running"}},
-		"no command":     {exec("web"), "", "", workload.StreamEnd{Fault: workload.FaultInvalid}},
-		"nothing":        {workload.StreamRequest{}, "", "", workload.StreamEnd{Fault: workload.FaultInvalid}},
-		"a path":         {logs("../x", -1, false), "", "", workload.StreamEnd{Fault: workload.FaultInvalid}},
-		"no container":   {logs("nobody", -1, false), "", "", workload.StreamEnd{Fault: workload.FaultNotFound}},
-		"no lines":       {logs("web", 0, false), "", "", workload.StreamEnd{}},
-		"only new lines": {logs("web", 0, true), "tail 0 since true \uFFFD€", "", workload.StreamEnd{}},
-		"all lines":      {logs("web", -1, false), "tail 0 since false", "", workload.StreamEnd{}},
-		"log driver none": {logs("mute", -1, false), "", "", workload.StreamEnd{
-			Fault: workload.FaultFailed, Message: "the container's log driver does not store logs: remove `logging.driver` from the service and deploy again",
+		"command":        {exec("web", "ls"), "", "[ls] map[A:1] me /x false", streamproto.StreamEnd{ExitCode: 5}},
+		"not found":      {exec("web", "nosuch"), "", notFound, streamproto.StreamEnd{ExitCode: 127}},
+		"stopped":        {exec("stopped", "ls"), "", "", streamproto.StreamEnd{Fault: streamproto.FaultConflict, Message: "the container is not running"}},
+		"no command":     {exec("web"), "", "", streamproto.StreamEnd{Fault: streamproto.FaultInvalid}},
+		"nothing":        {streamproto.StreamRequest{}, "", "", streamproto.StreamEnd{Fault: streamproto.FaultInvalid}},
+		"a path":         {logs("../x", -1, false), "", "", streamproto.StreamEnd{Fault: streamproto.FaultInvalid}},
+		"no container":   {logs("nobody", -1, false), "", "", streamproto.StreamEnd{Fault: streamproto.FaultNotFound}},
+		"no lines":       {logs("web", 0, false), "", "", streamproto.StreamEnd{}},
+		"only new lines": {logs("web", 0, true), "tail 0 since true \uFFFD€", "", streamproto.StreamEnd{}},
+		"all lines":      {logs("web", -1, false), "tail 0 since false", "", streamproto.StreamEnd{}},
+		"log driver none": {logs("mute", -1, false), "", "", streamproto.StreamEnd{
+			Fault: streamproto.FaultFailed, Message: "the container's log driver does not store logs: remove `logging.driver` from the service and deploy again",
 		}},
-		"few lines": {logs("web", 7, false), "tail 7 since false", "", workload.StreamEnd{}},
+		"few lines": {logs("web", 7, false), "tail 7 since false", "", streamproto.StreamEnd{}},
 	} {
 		w, err := b.OpenStream(t.Context(), "n-1", x.r)
 		if err != nil {
@@ -114,8 +115,8 @@ func TestStreams(t *testing.T) {
 		}
 		text := ""
 		if out.Len() > 0 {
-			var l workload.LogLine
-			if err := json.Unmarshal(out.Bytes(), &l); err != nil || l.Stream != "stderr" || len(l.Text) > workload.MaxLogText+8 || strings.Count(l.Text, "\uFFFD") > 1 {
+			var l streamproto.LogLine
+			if err := json.Unmarshal(out.Bytes(), &l); err != nil || l.Stream != "stderr" || len(l.Text) > streamproto.MaxLogText+8 || strings.Count(l.Text, "\uFFFD") > 1 {
 				t.Errorf("%s: error %v, output %.100s, want a bounded stderr line with at most one replacement character", name, err, &out)
 			}
 			text = l.Text
@@ -136,7 +137,7 @@ func TestStreams(t *testing.T) {
 	_ = c.Close()
 }
 
-func must(w workload.Wire, err error) workload.Wire {
+func must(w streamproto.Wire, err error) streamproto.Wire {
 	if err != nil {
 		panic(err)
 	}
@@ -158,7 +159,7 @@ func TestStreamsAreBounded(t *testing.T) {
 		return ""
 	})
 	more := stream.NewConn(must(b.OpenStream(t.Context(), "n-1", exec("web", "hang"))))
-	if _, _, end := outcome(t, more); end.Fault != workload.FaultTooMany {
+	if _, _, end := outcome(t, more); end.Fault != streamproto.FaultTooMany {
 		t.Errorf("one more: %+v", end)
 	}
 	for _, c := range append(open, more) {
@@ -176,9 +177,9 @@ func TestStreamsAreBounded(t *testing.T) {
 func TestStreamClosesWithItsSession(t *testing.T) {
 	b := newBoard(t, func(o *Options) { o.Streams = talker{} })
 	stop := b.online()
-	b.master.notify(workload.Notice{Open: &workload.Open{ID: 7, Request: exec("web", "ls")}})
-	b.master.notify(workload.Notice{Open: &workload.Open{ID: 8, Request: exec("web", "hang")}})
-	var done, hangs workload.Wire
+	b.master.notify(workload.Notice{Open: &streamproto.Open{ID: 7, Request: exec("web", "ls")}})
+	b.master.notify(workload.Notice{Open: &streamproto.Open{ID: 8, Request: exec("web", "hang")}})
+	var done, hangs streamproto.Wire
 	b.waitMaster("the streams", func(m *fakeMaster) bool {
 		done, hangs = m.streams[7], m.streams[8]
 		return done != nil && hangs != nil
@@ -212,7 +213,7 @@ func TestReconnectingDoesNotWaitForAHandler(t *testing.T) {
 	defer close(handler.release)
 	b := newBoard(t, func(o *Options) { o.Streams = handler })
 	b.online()
-	b.master.notify(workload.Notice{Open: &workload.Open{ID: 1, Request: exec("web", "ls")}})
+	b.master.notify(workload.Notice{Open: &streamproto.Open{ID: 1, Request: exec("web", "ls")}})
 	<-handler.entered
 
 	sessions := 0

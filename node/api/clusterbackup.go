@@ -7,16 +7,16 @@ import (
 	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 )
 
 // Backups manages backups of the cluster data. List works on every node, the other methods only on masters.
 type Backups interface {
-	List(ctx context.Context) (workload.Backups, error)
+	List(ctx context.Context) (backuprecord.Backups, error)
 	// Prepare takes a snapshot for a new bundle, encrypted with the recovery key.
 	Prepare(ctx context.Context) (Bundle, error)
 	// SetKey sets the public recovery key to recipient. Overwriting a different key requires replace.
-	SetKey(ctx context.Context, recipient string, replace bool) (workload.RecoveryKey, error)
+	SetKey(ctx context.Context, recipient string, replace bool) (backuprecord.RecoveryKey, error)
 }
 
 // Bundle is a prepared backup. It can be written only once.
@@ -41,14 +41,14 @@ type RecoveryKeyRequest struct {
 
 // ListBackups lists the snapshots on the responding master and the backups that subs hold. A sub lists only its own
 // copy.
-var ListBackups = op.Op[op.None, workload.Backups]{
+var ListBackups = op.Op[op.None, backuprecord.Backups]{
 	ID: "listBackups", Route: "GET /api/v1/backups", Summary: "list the backups",
 	Needs: auth.BackupsRead, ServedBy: op.AnyNode, Flags: op.NoWait,
 }
 
-func (s *Service) listBackups(ctx context.Context, _ auth.Principal, _ op.None) (workload.Backups, error) {
+func (s *Service) listBackups(ctx context.Context, _ auth.Principal, _ op.None) (backuprecord.Backups, error) {
 	if s.Backups == nil {
-		return workload.Backups{}, s.notAMaster()
+		return backuprecord.Backups{}, s.notAMaster()
 	}
 	return s.Backups.List(ctx)
 }
@@ -65,7 +65,7 @@ func (s *Service) saveBackup(ctx context.Context, _ auth.Principal, _ op.None) (
 }
 
 // SetRecoveryKey sets the key that encrypts future backups.
-var SetRecoveryKey = op.Op[RecoveryKeyRequest, workload.RecoveryKey]{
+var SetRecoveryKey = op.Op[RecoveryKeyRequest, backuprecord.RecoveryKey]{
 	ID: "setRecoveryKey", Route: "PUT /api/v1/backups/key", Summary: "set the recovery key",
 	Needs: auth.BackupsWrite,
 	Audit: func(RecoveryKeyRequest) (string, string) { return "set recovery key", "key" },
@@ -75,7 +75,7 @@ func (s *Service) setRecoveryKey(
 	ctx context.Context,
 	_ auth.Principal,
 	r RecoveryKeyRequest,
-) (key workload.RecoveryKey, err error) {
+) (key backuprecord.RecoveryKey, err error) {
 	if err := clusterbackup.ValidateRecipient(r.Recipient); err != nil {
 		return key, Invalidf("set the recovery key: %w", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // networked puts services with a host name on the cluster network, which these nodes lack.
@@ -125,7 +126,7 @@ func TestContainerOfAFormerApp(t *testing.T) {
 	} {
 		labels[workload.LabelApp] = "shop"
 		c.board.ReportContainers(workload.Container{ID: fmt.Sprint("id ", want), Name: "web", State: "running", Labels: labels})
-		w, err := api.RunInContainer.Run(t.Context(), s.Router, shopKey(), api.Command{Node: "board", Container: "web", Request: workload.ExecRequest{Command: []string{"sh"}}})
+		w, err := api.RunInContainer.Run(t.Context(), s.Router, shopKey(), api.Command{Node: "board", Container: "web", Request: streamproto.ExecRequest{Command: []string{"sh"}}})
 		if wantError(t, "exec", err, want); err == nil {
 			_ = w.Close()
 		}

@@ -7,6 +7,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -345,14 +346,14 @@ type TokenCreated struct {
 type Streams interface {
 	// OpenStream sends a request to a node, by ID, and returns once the node has opened the stream. The caller must
 	// close the stream.
-	OpenStream(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error)
+	OpenStream(ctx context.Context, node string, r streamproto.StreamRequest) (streamproto.Wire, error)
 }
 
 // StreamHub connects the streams that nodes open to their requesters. It is available only on masters.
 type StreamHub interface {
 	// AcceptStream accepts a stream that a node has opened on its session's connection. The requester closes the
 	// stream.
-	AcceptStream(ctx context.Context, connection, node string, id uint64, w workload.Wire) error
+	AcceptStream(ctx context.Context, connection, node string, id uint64, w streamproto.Wire) error
 	// RelayStream is like Streams.OpenStream on behalf of another master. The node must be attached to this master.
-	RelayStream(ctx context.Context, master, node string, r workload.StreamRequest) (workload.Wire, error)
+	RelayStream(ctx context.Context, master, node string, r streamproto.StreamRequest) (streamproto.Wire, error)
 }

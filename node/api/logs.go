@@ -14,6 +14,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -24,18 +25,18 @@ type AppLogRequest struct {
 	// Service selects one service, or all services if empty.
 	Service string
 	// LogRequest.Container is ignored, and Tail applies to each container.
-	workload.LogRequest
+	streamproto.LogRequest
 	// Changed signals that containers may have been added or removed. It is used only with Follow.
 	Changed <-chan struct{}
 }
 
 // AppLogs is like Logs for all containers of an app, merged in time order. With Follow, it also picks up new containers
-// until ctx is done. An unreadable node is reported in a workload.FromPiccolo line and does not block the others.
+// until ctx is done. An unreadable node is reported in a streamproto.FromPiccolo line and does not block the others.
 func (s *Service) AppLogs(
 	ctx context.Context,
 	p auth.Principal,
 	r AppLogRequest,
-	deliver func(workload.LogLine) error,
+	deliver func(streamproto.LogLine) error,
 ) error {
 	if err := auth.Authorize(p, auth.LogsRead, auth.OfApp(r.App)); err != nil {
 		return Classify(err)
@@ -45,7 +46,7 @@ func (s *Service) AppLogs(
 	}
 	probe := r.LogRequest
 	probe.Container = r.App
-	if err := (workload.StreamRequest{Logs: &probe}).Validate(); err != nil {
+	if err := (streamproto.StreamRequest{Logs: &probe}).Validate(); err != nil {
 		return Invalidf("read logs: %w", err)
 	}
 	list := s.instances(r.App, r.Service)
@@ -55,9 +56,9 @@ func (s *Service) AppLogs(
 		return NotFoundf("read logs of %s: no containers found", topology.Shorten(what)).
 			WithHint("run `piccolo ps -a` to list the containers; " +
 				"for a container outside any app, use `piccolo logs --node NODE CONTAINER`")
-	case len(list) > workload.MaxLogSources:
+	case len(list) > streamproto.MaxLogSources:
 		return Invalidf("read logs of %s: too many containers (%d): the limit is %d",
-			what, len(list), workload.MaxLogSources).
+			what, len(list), streamproto.MaxLogSources).
 			WithHint("specify a service: %s/SERVICE", r.App)
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -95,13 +96,13 @@ func instanceOf(c workload.Container) (app, service string, slot int) {
 }
 
 // notice returns a log line from piccolo itself about a container.
-func notice(c workload.Container, at time.Time, format string, args ...any) workload.LogLine {
-	l := workload.LogLine{
+func notice(c workload.Container, at time.Time, format string, args ...any) streamproto.LogLine {
+	l := streamproto.LogLine{
 		Node:      c.Node,
 		NodeName:  c.NodeName,
 		Container: c.Name,
 		Time:      at,
-		Stream:    workload.FromPiccolo,
+		Stream:    streamproto.FromPiccolo,
 		Text:      fmt.Sprintf(format, args...),
 	}
 	l.App, l.Service, l.Slot = instanceOf(c)
@@ -124,7 +125,7 @@ const (
 type merge struct {
 	s       *Service
 	r       AppLogRequest
-	deliver func(workload.LogLine) error
+	deliver func(streamproto.LogLine) error
 	items   chan item
 	readers sync.WaitGroup
 
@@ -149,7 +150,7 @@ type source struct {
 // item is a line, or the end of a source.
 type item struct {
 	from *source
-	line workload.LogLine
+	line streamproto.LogLine
 	at   time.Time
 	end  bool
 	err  error
@@ -163,13 +164,13 @@ type progress struct {
 	same     int       // number of lines with that timestamp
 	reported bool      // a read failure has been reported
 	// request is what the last read asked the node for.
-	request workload.LogRequest
+	request streamproto.LogRequest
 	// broken is set if the node was lost during the read, so lines may be missing.
 	broken bool
 }
 
 // start reads a container's log, skipping the lines already read.
-func (m *merge) start(parent context.Context, c workload.Container, r workload.LogRequest) {
+func (m *merge) start(parent context.Context, c workload.Container, r streamproto.LogRequest) {
 	p := cmp.Or(m.progress[key(c)], &progress{})
 	m.progress[key(c)] = p
 	read := *p // the reader's own copy
@@ -182,14 +183,14 @@ func (m *merge) start(parent context.Context, c workload.Container, r workload.L
 	n := topology.Node{ID: c.Node, Name: c.NodeName}
 	m.readers.Go(func() {
 		defer cancel()
-		put := func(l workload.LogLine) error {
+		put := func(l streamproto.LogLine) error {
 			if err := src.capacity.Acquire(ctx, weight(l)); err != nil {
 				return err
 			}
 			return m.put(ctx, item{from: src, line: l})
 		}
 		resumed := read.broken && !read.last.IsZero()
-		err := m.s.readLog(ctx, n, c, r, func(l workload.LogLine) error {
+		err := m.s.readLog(ctx, n, c, r, func(l streamproto.LogLine) error {
 			if resumed && l.Time.After(read.last) { // the log no longer has the last line that was read
 				gap := notice(c, read.last, "gap: lines may be missing: the node no longer has those before %s",
 					l.Time.UTC().Format(time.RFC3339))
@@ -270,7 +271,7 @@ func (m *merge) enqueue(it item) error {
 	p := src.read
 	p.broken = problem != nil && (p.broken || problem.Kind == KindUnavailable)
 	if problem == nil && p.request.Tail > 0 {
-		p.request.Tail = workload.AllLines // the tail was read, so all further lines are new
+		p.request.Tail = streamproto.AllLines // the tail was read, so all further lines are new
 	}
 	if problem == nil {
 		return nil
@@ -342,7 +343,7 @@ func (m *merge) earliest() (first *source, missing []*source) {
 	return first, missing
 }
 
-func before(a, b workload.LogLine) bool {
+func before(a, b streamproto.LogLine) bool {
 	return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Container, b.Container)) < 0
 }
 
@@ -408,7 +409,7 @@ func (m *merge) rescan(ctx context.Context, now time.Time) {
 		if read[key(c)] || (c.State != "running" && !p.broken) {
 			continue
 		}
-		if c.AsOf != nil || len(m.live) >= workload.MaxLogSources {
+		if c.AsOf != nil || len(m.live) >= streamproto.MaxLogSources {
 			continue
 		}
 		if pause := restartPause - now.Sub(p.began); known && pause > 0 {
@@ -416,7 +417,7 @@ func (m *merge) rescan(ctx context.Context, now time.Time) {
 			continue
 		}
 		r := m.r.LogRequest
-		r.Tail = workload.AllLines
+		r.Tail = streamproto.AllLines
 		if known {
 			r = p.rest()
 		}
@@ -425,7 +426,7 @@ func (m *merge) rescan(ctx context.Context, now time.Time) {
 }
 
 // rest returns the request that resumes a followed log. If no line has arrived yet, it repeats the previous request.
-func (p *progress) rest() workload.LogRequest {
+func (p *progress) rest() streamproto.LogRequest {
 	r := p.request
 	from := p.last
 	if !from.IsZero() {
@@ -436,7 +437,7 @@ func (p *progress) rest() workload.LogRequest {
 		from = p.began // only new lines, including those written since the first attempt
 	}
 	if !from.IsZero() {
-		r.Tail = workload.AllLines
+		r.Tail = streamproto.AllLines
 		if r.Since.Before(from) {
 			r.Since = from
 		}
@@ -475,4 +476,4 @@ func (m *merge) reportRemoved() error {
 func key(c workload.Container) string { return c.Node + "/" + c.ID }
 
 // weight returns how much a queued line counts toward maxWaiting.
-func weight(l workload.LogLine) int64 { return int64(min(len(l.Text)+lineCost, maxWaiting)) }
+func weight(l streamproto.LogLine) int64 { return int64(min(len(l.Text)+lineCost, maxWaiting)) }

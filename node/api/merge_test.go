@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // written is a line of a container at a second.
@@ -27,16 +28,16 @@ type written struct {
 
 func write(c *stream.Conn, lines ...written) {
 	for _, l := range lines {
-		b, err := json.Marshal(workload.LogLine{Time: now().Add(time.Duration(l.second) * time.Second), Stream: "stdout", Text: l.text})
+		b, err := json.Marshal(streamproto.LogLine{Time: now().Add(time.Duration(l.second) * time.Second), Stream: "stdout", Text: l.text})
 		if err != nil {
 			panic(err)
 		}
-		_ = c.Write(workload.PieceStdout, append(b, '\n'))
+		_ = c.Write(streamproto.PieceStdout, append(b, '\n'))
 	}
 }
 
 // shop has a container of an app on each of three nodes, that write as serve says.
-func shop(serve func(c *stream.Conn, node string, r workload.StreamRequest)) *snapshot {
+func shop(serve func(c *stream.Conn, node string, r streamproto.StreamRequest)) *snapshot {
 	f := newSnapshot()
 	f.list = nil
 	for i, node := range []string{"n-main", "n-sub", "n-down"} {
@@ -50,8 +51,8 @@ func shop(serve func(c *stream.Conn, node string, r workload.StreamRequest)) *sn
 
 func read(ctx context.Context, t testing.TB, f *snapshot, r api.AppLogRequest) ([]string, error) {
 	var got []string
-	r.App, r.Tail = "shop", workload.AllLines
-	err := f.serve(t, true).AppLogs(ctx, admin, r, func(l workload.LogLine) error {
+	r.App, r.Tail = "shop", streamproto.AllLines
+	err := f.serve(t, true).AppLogs(ctx, admin, r, func(l streamproto.LogLine) error {
 		got = append(got, l.NodeName+":"+l.Stream[:3]+":"+l.Text)
 		return nil
 	})
@@ -71,7 +72,7 @@ func TestMergeIsInOrder(t *testing.T) {
 			}
 			total += len(seconds)
 		}
-		got, err := read(t.Context(), t, shop(func(c *stream.Conn, node string, _ workload.StreamRequest) { write(c, lines[node]...) }), api.AppLogRequest{})
+		got, err := read(t.Context(), t, shop(func(c *stream.Conn, node string, _ streamproto.StreamRequest) { write(c, lines[node]...) }), api.AppLogRequest{})
 		if err != nil || len(got) != total {
 			rt.Fatalf("%d lines, want %d, %v", len(got), total, err)
 		}
@@ -86,7 +87,7 @@ func TestMergeIsInOrder(t *testing.T) {
 func TestMergeReportsFailedNodesAndContinues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		got, err := read(t.Context(), t, shop(func(c *stream.Conn, node string, _ workload.StreamRequest) {
+		got, err := read(t.Context(), t, shop(func(c *stream.Conn, node string, _ streamproto.StreamRequest) {
 			switch node {
 			case "n-main":
 				write(c, written{1, "a"}, written{3, "c"})
@@ -113,7 +114,7 @@ func TestMergeReportsFailedNodesAndContinues(t *testing.T) {
 // TestMergeOfASlowBoard: a board that takes its logs one after the other loses none of them.
 func TestMergeOfASlowBoard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := shop(func(c *stream.Conn, _ string, r workload.StreamRequest) {
+		f := shop(func(c *stream.Conn, _ string, r streamproto.StreamRequest) {
 			n := int(r.Logs.Container[1] - '0')
 			select {
 			case <-time.After(time.Duration(n) * 8 * time.Second):
@@ -138,7 +139,7 @@ func TestFollowedLogsAreOrderedWithinTheWindow(t *testing.T) {
 		f := shop(nil)
 		var late sync.Mutex
 		runs := map[string]int{}
-		f.streams = func(c *stream.Conn, node string, r workload.StreamRequest) {
+		f.streams = func(c *stream.Conn, node string, r streamproto.StreamRequest) {
 			late.Lock()
 			runs[r.Logs.Container]++
 			run := runs[r.Logs.Container]
@@ -171,7 +172,7 @@ func TestFollowedLogsAreOrderedWithinTheWindow(t *testing.T) {
 		s := f.serve(t, true)
 		ended := make(chan error, 1)
 		go func() {
-			ended <- s.AppLogs(ctx, admin, api.AppLogRequest{App: "shop", LogRequest: workload.LogRequest{Follow: true, Tail: workload.AllLines}, Changed: changed}, func(l workload.LogLine) error {
+			ended <- s.AppLogs(ctx, admin, api.AppLogRequest{App: "shop", LogRequest: streamproto.LogRequest{Follow: true, Tail: streamproto.AllLines}, Changed: changed}, func(l streamproto.LogLine) error {
 				got = append(got, heard{l.Text, time.Since(began)})
 				return nil
 			})
@@ -203,7 +204,7 @@ func TestUnreadLogLinesDoNotAccumulate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		sent := 0
-		f := shop(func(c *stream.Conn, _ string, _ workload.StreamRequest) {
+		f := shop(func(c *stream.Conn, _ string, _ streamproto.StreamRequest) {
 			for range 10_000 {
 				write(c, written{1, strings.Repeat("x", 1000)})
 				mu.Lock()
@@ -219,7 +220,7 @@ func TestUnreadLogLinesDoNotAccumulate(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() {
-			ended <- f.serve(t, true).AppLogs(ctx, admin, api.AppLogRequest{App: "shop", LogRequest: workload.LogRequest{Tail: -1}}, func(workload.LogLine) error {
+			ended <- f.serve(t, true).AppLogs(ctx, admin, api.AppLogRequest{App: "shop", LogRequest: streamproto.LogRequest{Tail: -1}}, func(streamproto.LogLine) error {
 				<-ctx.Done()
 				return ctx.Err()
 			})
@@ -254,7 +255,7 @@ func TestLogsResumeWhenALostNodeReturns(t *testing.T) {
 				runs := 0
 				f := shop(nil)
 				f.list = f.list[1:2]
-				f.streams = func(c *stream.Conn, _ string, _ workload.StreamRequest) {
+				f.streams = func(c *stream.Conn, _ string, _ streamproto.StreamRequest) {
 					if runs++; runs > 1 {
 						if name != "rotated" {
 							write(c, written{1, "a"})
@@ -290,7 +291,7 @@ func TestLogsResumeWhenALostNodeReturns(t *testing.T) {
 					time.Sleep(time.Minute)
 					cancel()
 				}()
-				got, err := read(ctx, t, f, api.AppLogRequest{LogRequest: workload.LogRequest{Follow: true}, Changed: changed})
+				got, err := read(ctx, t, f, api.AppLogRequest{LogRequest: streamproto.LogRequest{Follow: true}, Changed: changed})
 				if !errors.Is(err, context.Canceled) || !slices.Equal(got, c.want) {
 					t.Errorf("lines = %q, %v, want %q and context.Canceled", got, err, c.want)
 				}
@@ -311,13 +312,13 @@ func TestEmptyLogIsRequestedAgain(t *testing.T) {
 		"a tail of nothing":              {20, true, []string{"20", "-1", "-1"}},
 		"only new lines":                 {0, false, []string{"0", "-1 since 0s", "-1 since 0s"}},
 		"only new lines, and it has run": {0, true, []string{"0", "-1 since 0s", "-1 since 0s"}},
-		"all":                            {workload.AllLines, false, []string{"-1", "-1", "-1"}},
+		"all":                            {streamproto.AllLines, false, []string{"-1", "-1", "-1"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
 				asked := make(chan string, 3)
-				f := shop(func(c *stream.Conn, _ string, r workload.StreamRequest) {
+				f := shop(func(c *stream.Conn, _ string, r streamproto.StreamRequest) {
 					said := fmt.Sprint(r.Logs.Tail)
 					if !r.Logs.Since.IsZero() {
 						said += " since " + r.Logs.Since.Sub(began).String()
@@ -334,7 +335,7 @@ func TestEmptyLogIsRequestedAgain(t *testing.T) {
 				f.list = f.list[1:2]
 				ctx, cancel := context.WithTimeout(t.Context(), 18*time.Second) // in the third read
 				defer cancel()
-				err := f.serve(t, true).AppLogs(ctx, admin, api.AppLogRequest{App: "shop", LogRequest: workload.LogRequest{Follow: true, Tail: x.tail}}, func(workload.LogLine) error { return nil })
+				err := f.serve(t, true).AppLogs(ctx, admin, api.AppLogRequest{App: "shop", LogRequest: streamproto.LogRequest{Follow: true, Tail: x.tail}}, func(streamproto.LogLine) error { return nil })
 				if !errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("ended with %v", err)
 				}

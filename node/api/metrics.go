@@ -13,6 +13,8 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/metrics"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -20,7 +22,7 @@ import (
 // UsageHistory holds the usage reported in node heartbeats. It is available only on masters.
 type UsageHistory interface {
 	// UsageSince returns a node's usage over the last span. node is a node ID.
-	UsageSince(node string, span time.Duration) workload.UsageHistory
+	UsageSince(node string, span time.Duration) metrics.UsageHistory
 }
 
 // MaxUsageSpan is how long usage history is retained.
@@ -34,22 +36,22 @@ type UsageQuery struct {
 
 // GetUsage returns the usage of all nodes, sorted by name. It covers only the heartbeats received since this master
 // started.
-var GetUsage = op.Op[UsageQuery, []workload.UsageHistory]{
+var GetUsage = op.Op[UsageQuery, []metrics.UsageHistory]{
 	ID: "getUsage", Route: "GET /api/v1/usage", Summary: "show the usage history",
 	Needs: auth.NodesRead, Flags: op.NoWait,
 }
 
-func (s *Service) getUsage(_ context.Context, _ auth.Principal, q UsageQuery) ([]workload.UsageHistory, error) {
+func (s *Service) getUsage(_ context.Context, _ auth.Principal, q UsageQuery) ([]metrics.UsageHistory, error) {
 	if q.Last <= 0 || q.Last > MaxUsageSpan {
 		return nil, Invalidf("invalid time span %s: must be positive and at most 31 days", q.Last)
 	}
-	var out []workload.UsageHistory
+	var out []metrics.UsageHistory
 	for _, n := range s.Knowledge.Nodes() {
 		h := s.UsageHistory.UsageSince(n.ID, q.Last)
 		h.Name = n.Name
 		out = append(out, h)
 	}
-	lean.SortFunc(out, func(a, b workload.UsageHistory) int { return strings.Compare(a.Name, b.Name) })
+	lean.SortFunc(out, func(a, b metrics.UsageHistory) int { return strings.Compare(a.Name, b.Name) })
 	return out, nil
 }
 
@@ -107,7 +109,7 @@ func (s *Service) listScrapeTargets(_ context.Context, p auth.Principal, q Scrap
 
 // metricsOf returns an instance's metrics endpoint, or nil if it has none. It uses the newest revision if the
 // instance's own is not in revisions.
-func metricsOf(revisions []workload.App, i workload.InstanceStatus) *workload.MetricsEndpoint {
+func metricsOf(revisions []workload.App, i workload.InstanceStatus) *metrics.MetricsEndpoint {
 	if len(revisions) == 0 {
 		return nil
 	}
@@ -137,7 +139,7 @@ func (s *Service) scrape(ctx context.Context, p auth.Principal, r ScrapeRequest)
 	if err != nil {
 		return err
 	}
-	var endpoint *workload.MetricsEndpoint
+	var endpoint *metrics.MetricsEndpoint
 	for _, i := range s.Knowledge.Instances("") {
 		if i.Node == n.ID && i.ID == instance && p.Sees(i.App) {
 			endpoint = metricsOf(s.AppRecords.Revisions(i.App), i)
@@ -150,19 +152,19 @@ func (s *Service) scrape(ctx context.Context, p auth.Principal, r ScrapeRequest)
 	if err := topology.Understood([]topology.Node{n}, 1, "app metrics"); err != nil {
 		return Classify(err)
 	}
-	scrape := &workload.ScrapeRequest{Instance: instance, Endpoint: *endpoint}
-	w, err := s.open(ctx, n, workload.StreamRequest{Scrape: scrape})
+	scrape := &metrics.ScrapeRequest{Instance: instance, Endpoint: *endpoint}
+	w, err := s.open(ctx, n, streamproto.StreamRequest{Scrape: scrape})
 	if err != nil {
 		return err
 	}
 	in := &output{c: stream.NewConn(w)}
 	defer func() { _ = in.c.Close() }() // read-only stream
 	defer context.AfterFunc(ctx, func() { _ = in.c.Close() })()
-	if _, err := io.Copy(r.To, io.LimitReader(in, 2*workload.MaxScrape)); err != nil || !in.ended {
+	if _, err := io.Copy(r.To, io.LimitReader(in, 2*metrics.MaxScrape)); err != nil || !in.ended {
 		return LostStream("scrape "+instance, errors.Join(err, io.ErrUnexpectedEOF))
 	}
-	if in.end.Fault == workload.FaultFailed { // the app failed, not piccolo
-		in.end.Fault = workload.FaultUnavailable
+	if in.end.Fault == streamproto.FaultFailed { // the app failed, not piccolo
+		in.end.Fault = streamproto.FaultUnavailable
 	}
 	return FromStreamEnd("scrape "+instance, in.end)
 }

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
@@ -354,7 +355,7 @@ func parseAddress(text string) (netip.Addr, error) {
 func (s *Service) addressFree(ctx context.Context, a netip.Addr, near []topology.Node) error {
 	var last error
 	for _, n := range near {
-		w, err := s.open(ctx, n, workload.StreamRequest{Free: a.String()})
+		w, err := s.open(ctx, n, streamproto.StreamRequest{Free: a.String()})
 		if err != nil {
 			last = err
 			continue
@@ -373,12 +374,12 @@ func (s *Service) addressFree(ctx context.Context, a netip.Addr, near []topology
 }
 
 // endOf waits for the final status of a stream that carries no data.
-func endOf(ctx context.Context, w workload.Wire) (workload.StreamEnd, error) {
+func endOf(ctx context.Context, w streamproto.Wire) (streamproto.StreamEnd, error) {
 	c := stream.NewConn(w)
 	defer func() { _ = c.Close() }() // read-only stream
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	for {
-		if p, err := c.Next(); err != nil || p.Kind == workload.PieceEnd {
+		if p, err := c.Next(); err != nil || p.Kind == streamproto.PieceEnd {
 			return p.End, err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -61,7 +62,7 @@ func startRunning(t *testing.T) (c *cluster, down *featuretest.Node) {
 	return c, c.Join("down")
 }
 
-func closed(w workload.Wire, err error) error {
+func closed(w streamproto.Wire, err error) error {
 	if err == nil {
 		_ = w.Close()
 	}
@@ -105,28 +106,28 @@ func operations(f *cluster) []operation {
 			return err1(api.ListNodeContainers.Run(c, s.Router, p, api.NodeContainersQuery{Node: "main"}))
 		}, "UDyyyy", false},
 		{"its own logs", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return s.Logs(c, p, "board", workload.LogRequest{Container: "web"}, nil)
+			return s.Logs(c, p, "board", streamproto.LogRequest{Container: "web"}, nil)
 		}, "Uyyyyy", false},
 		{"other logs", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return s.Logs(c, p, "main", workload.LogRequest{Container: "app"}, nil)
+			return s.Logs(c, p, "main", streamproto.LogRequest{Container: "app"}, nil)
 		}, "UDyyyy", false},
 		{"logs of an unknown node", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return reached(api.KindNotFound, s.Logs(c, p, "nobody", workload.LogRequest{Container: "app"}, nil))
+			return reached(api.KindNotFound, s.Logs(c, p, "nobody", streamproto.LogRequest{Container: "app"}, nil))
 		}, "UDyyyy", false},
 		{"logs of an app", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return s.AppLogs(c, p, api.AppLogRequest{App: "shop"}, nil)
 		}, "UDyyyy", false},
 		{"run a command", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return closed(api.RunInContainer.Run(c, s.Router, p, api.Command{Node: "main", Container: "app", Request: workload.ExecRequest{Command: []string{"ls"}}}))
+			return closed(api.RunInContainer.Run(c, s.Router, p, api.Command{Node: "main", Container: "app", Request: streamproto.ExecRequest{Command: []string{"ls"}}}))
 		}, "UDDyyD", true},
 		{"run a command on a sub", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return closed(api.RunInContainer.Run(c, s.Router, p, api.Command{Node: "board", Container: "web", Request: workload.ExecRequest{Command: []string{"ls"}}}))
+			return closed(api.RunInContainer.Run(c, s.Router, p, api.Command{Node: "board", Container: "web", Request: streamproto.ExecRequest{Command: []string{"ls"}}}))
 		}, "UDDyyy", true},
 		{"accept a stream", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return reached(api.KindNotFound, s.AcceptStream(c, caller(p), f.board.ID, 1, nil))
 		}, "UyDDDy", true},
 		{"relay a stream", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return closed(s.RelayStream(c, p, f.board.ID, workload.StreamRequest{Logs: &workload.LogRequest{Container: "web"}}))
+			return closed(s.RelayStream(c, p, f.board.ID, streamproto.StreamRequest{Logs: &streamproto.LogRequest{Container: "web"}}))
 		}, "UDyDDD", false},
 		{"topology", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.GetTopology.Run(c, s.Router, p, op.None{}))

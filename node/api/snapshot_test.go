@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -33,7 +34,7 @@ type snapshot struct {
 	// instances beside the one that is always there.
 	instances []workload.InstanceStatus
 	// streams serve requests; an empty answer where nil.
-	streams func(c *stream.Conn, node string, r workload.StreamRequest)
+	streams func(c *stream.Conn, node string, r streamproto.StreamRequest)
 	stats   func(ctx context.Context, node string) (map[string]workload.ContainerStats, error)
 }
 
@@ -96,7 +97,7 @@ func labels(service, slot string) map[string]string {
 }
 
 // OpenStream serves logs.
-func (f *snapshot) OpenStream(_ context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
+func (f *snapshot) OpenStream(_ context.Context, node string, r streamproto.StreamRequest) (streamproto.Wire, error) {
 	mine, theirs := stream.Pipe()
 	go func() { // ends with the wire
 		c := stream.NewConn(mine)
@@ -104,7 +105,7 @@ func (f *snapshot) OpenStream(_ context.Context, node string, r workload.StreamR
 		if f.streams != nil {
 			f.streams(c, node, r)
 		}
-		_ = c.End(workload.StreamEnd{})
+		_ = c.End(streamproto.StreamEnd{})
 		<-c.Done()
 	}()
 	return theirs, nil

@@ -16,11 +16,12 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
 // AcceptStream accepts a stream that a node has opened on request.
-func (s *Service) AcceptStream(ctx context.Context, c Caller, node string, id uint64, w workload.Wire) error {
+func (s *Service) AcceptStream(ctx context.Context, c Caller, node string, id uint64, w streamproto.Wire) error {
 	if err := auth.Authorize(c.Principal, auth.SelfWrite, auth.OwnedBy(node)); err != nil {
 		return Classify(err)
 	}
@@ -35,8 +36,8 @@ func (s *Service) RelayStream(
 	ctx context.Context,
 	p auth.Principal,
 	node string,
-	r workload.StreamRequest,
-) (workload.Wire, error) {
+	r streamproto.StreamRequest,
+) (streamproto.Wire, error) {
 	if err := auth.Authorize(p, auth.MastersTalk, auth.Cluster()); err != nil {
 		return nil, Classify(err)
 	}
@@ -52,9 +53,9 @@ func (s *Service) RelayStream(
 
 // Command is a command to run in a container. The node and the container are given by ID or name.
 type Command struct {
-	Node      string               `path:"id"`
-	Container string               `path:"container"`
-	Request   workload.ExecRequest `body:"json"`
+	Node      string                  `path:"id"`
+	Container string                  `path:"container"`
+	Request   streamproto.ExecRequest `body:"json"`
 }
 
 // audit returns the command name but never its arguments, which may contain secrets.
@@ -81,14 +82,14 @@ func (c Command) resource(container string) string {
 
 // RunInContainer runs a command in a container and returns its stream. The audit log records the command name but never
 // its arguments.
-var RunInContainer = op.Op[Command, workload.Wire]{
+var RunInContainer = op.Op[Command, streamproto.Wire]{
 	ID: "runInContainer", Route: "POST /api/v1/nodes/{id}/containers/{container}/exec",
 	Summary: "run a command in a container",
 	Needs:   auth.ContainersExec, On: op.Filtered[Command], ServedBy: op.AnyNode,
 	Flags: op.OwnNode | op.NoWait | op.HandlerAudits, Audit: Command.audit,
 }
 
-func (s *Service) runInContainer(ctx context.Context, p auth.Principal, command Command) (_ workload.Wire, err error) {
+func (s *Service) runInContainer(ctx context.Context, p auth.Principal, command Command) (_ streamproto.Wire, err error) {
 	operation, resource := command.audit()
 	e := s.entry(ctx, p, auth.ContainersExec, operation, resource)
 	defer func() { s.record(p, e, err) }()
@@ -101,7 +102,7 @@ func (s *Service) runInContainer(ctx context.Context, p auth.Principal, command 
 	if err != nil {
 		return nil, err
 	}
-	request := workload.StreamRequest{Exec: &r}
+	request := streamproto.StreamRequest{Exec: &r}
 	if err := request.Validate(); err != nil {
 		return nil, Invalidf("run a command: %w", err)
 	}
@@ -198,20 +199,20 @@ func (t Terminal) command() Command {
 	if cmp.Or(t.Command...) == "" {
 		t.Command = []string{"sh"}
 	}
-	return Command{t.Node, t.Container, workload.ExecRequest{
+	return Command{t.Node, t.Container, streamproto.ExecRequest{
 		Command: t.Command, Env: []string{"TERM=xterm-256color"}, Stdin: true, TTY: true, Rows: t.Rows, Cols: t.Cols,
 	}}
 }
 
 // OpenTerminal runs a command with a terminal, over a WebSocket.
-var OpenTerminal = op.Op[Terminal, workload.Wire]{
+var OpenTerminal = op.Op[Terminal, streamproto.Wire]{
 	ID: "openTerminal", Route: "GET /api/v1/nodes/{id}/containers/{container}/terminal", Summary: "open a terminal",
 	Needs: auth.ContainersExec, On: op.Filtered[Terminal], ServedBy: op.AnyNode,
 	Flags: op.OwnNode | op.NoWait | op.HandlerAudits,
 	Audit: func(t Terminal) (string, string) { return t.command().audit() },
 }
 
-func (s *Service) openTerminal(ctx context.Context, p auth.Principal, t Terminal) (workload.Wire, error) {
+func (s *Service) openTerminal(ctx context.Context, p auth.Principal, t Terminal) (streamproto.Wire, error) {
 	return s.runInContainer(ctx, p, t.command())
 }
 
@@ -231,8 +232,8 @@ func (s *Service) Logs(
 	ctx context.Context,
 	p auth.Principal,
 	ref string,
-	r workload.LogRequest,
-	deliver func(workload.LogLine) error,
+	r streamproto.LogRequest,
+	deliver func(streamproto.LogLine) error,
 ) error {
 	n, err := s.find(ref)
 	if err := s.AuthorizeLogs(p, n.ID); err != nil {
@@ -241,7 +242,7 @@ func (s *Service) Logs(
 	if err != nil {
 		return err
 	}
-	if err := (workload.StreamRequest{Logs: &r}).Validate(); err != nil {
+	if err := (streamproto.StreamRequest{Logs: &r}).Validate(); err != nil {
 		return Invalidf("read logs: %w", err)
 	}
 	c, ok := s.container(n.ID, r.Container)
@@ -270,7 +271,7 @@ func (s *Service) container(node, ref string) (found workload.Container, ok bool
 }
 
 // open opens a stream to a node.
-func (s *Service) open(ctx context.Context, n topology.Node, r workload.StreamRequest) (workload.Wire, error) {
+func (s *Service) open(ctx context.Context, n topology.Node, r streamproto.StreamRequest) (streamproto.Wire, error) {
 	if s.Streams == nil || !s.IsMaster() && n.ID != s.Self.Status().ID {
 		return nil, s.notAMaster()
 	}
@@ -283,18 +284,18 @@ func (s *Service) readLog(
 	ctx context.Context,
 	n topology.Node,
 	c workload.Container,
-	r workload.LogRequest,
-	deliver func(workload.LogLine) error,
+	r streamproto.LogRequest,
+	deliver func(streamproto.LogLine) error,
 ) error {
 	r.Container = c.ID
-	w, err := s.open(ctx, n, workload.StreamRequest{Logs: &r})
+	w, err := s.open(ctx, n, streamproto.StreamRequest{Logs: &r})
 	if err != nil {
 		return err
 	}
 	in := &output{c: stream.NewConn(w)}
 	defer func() { _ = in.c.Close() }() // read-only stream
 	defer context.AfterFunc(ctx, func() { _ = in.c.Close() })()
-	lines := bufio.NewReaderSize(in, workload.MaxPiece)
+	lines := bufio.NewReaderSize(in, streamproto.MaxPiece)
 	for {
 		line, err := lines.ReadBytes('\n')
 		switch {
@@ -305,7 +306,7 @@ func (s *Service) readLog(
 		case err != nil:
 			return LostStream("read logs of "+c.Name+" on "+n.Name, err)
 		}
-		var l workload.LogLine
+		var l streamproto.LogLine
 		if err := json.Unmarshal(line, &l); err != nil {
 			return fmt.Errorf("read logs of %s on %s: %w", c.Name, n.Name, err)
 		}
@@ -336,7 +337,7 @@ type output struct {
 	c     *stream.Conn
 	rest  []byte
 	ended bool
-	end   workload.StreamEnd
+	end   streamproto.StreamEnd
 }
 
 func (o *output) Read(b []byte) (int, error) {
@@ -346,9 +347,9 @@ func (o *output) Read(b []byte) (int, error) {
 			return 0, err
 		}
 		switch p.Kind {
-		case workload.PieceStdout:
+		case streamproto.PieceStdout:
 			o.rest = p.Data
-		case workload.PieceEnd:
+		case streamproto.PieceEnd:
 			o.ended = true
 			o.end = p.End
 			return 0, io.EOF
@@ -360,32 +361,32 @@ func (o *output) Read(b []byte) (int, error) {
 }
 
 // faults maps stream faults to error kinds.
-func faults() map[workload.Fault]Kind {
-	return map[workload.Fault]Kind{
-		workload.FaultInvalid:     KindInvalid,
-		workload.FaultNotFound:    KindNotFound,
-		workload.FaultConflict:    KindConflict,
-		workload.FaultTooMany:     KindTooMany,
-		workload.FaultUnavailable: KindUnavailable,
-		workload.FaultFailed:      KindInternal,
+func faults() map[streamproto.Fault]Kind {
+	return map[streamproto.Fault]Kind{
+		streamproto.FaultInvalid:     KindInvalid,
+		streamproto.FaultNotFound:    KindNotFound,
+		streamproto.FaultConflict:    KindConflict,
+		streamproto.FaultTooMany:     KindTooMany,
+		streamproto.FaultUnavailable: KindUnavailable,
+		streamproto.FaultFailed:      KindInternal,
 	}
 }
 
 // FromStreamEnd converts the end of a stream to an error. It returns nil if the request succeeded.
-func FromStreamEnd(doing string, e workload.StreamEnd) error {
+func FromStreamEnd(doing string, e streamproto.StreamEnd) error {
 	if e.Fault == "" {
 		return nil
 	}
-	if e.Fault == workload.FaultInterrupted {
+	if e.Fault == streamproto.FaultInterrupted {
 		return Interruptedf("%s: %s", doing, e.Message)
 	}
 	return &Error{Kind: cmp.Or(faults()[e.Fault], KindInternal), Message: doing + ": " + e.Message}
 }
 
 // ToStreamEnd converts an error to the end of a stream.
-func ToStreamEnd(err error) workload.StreamEnd {
+func ToStreamEnd(err error) streamproto.StreamEnd {
 	e := Classify(err)
-	end := workload.StreamEnd{Fault: workload.FaultFailed, Message: e.Error()}
+	end := streamproto.StreamEnd{Fault: streamproto.FaultFailed, Message: e.Error()}
 	for fault, kind := range faults() {
 		if kind == e.Kind {
 			end.Fault = fault

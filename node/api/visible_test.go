@@ -7,6 +7,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"
 )
@@ -94,7 +95,7 @@ func TestProgramIsHiddenFromViewers(t *testing.T) {
 
 func TestProgramFitsInAuditEntry(t *testing.T) {
 	id := strings.Repeat("a", 64)
-	_, resource := Command{"n-" + id[:26], id, workload.ExecRequest{Command: []string{"/" + id + "/psql", "hunter2"}}}.audit()
+	_, resource := Command{"n-" + id[:26], id, streamproto.ExecRequest{Command: []string{"/" + id + "/psql", "hunter2"}}}.audit()
 	if got := topology.Shorten(resource); !strings.HasSuffix(got, ": psql") {
 		t.Errorf("got %q", got)
 	}

@@ -10,7 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/clusterbackup"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 )
 
 const farmFingerprint = "0123456789abcdef0123456789abcdef"
@@ -31,16 +31,16 @@ func (f *fakeServer) bundle() ([]byte, error) {
 	return out.Bytes(), err
 }
 
-func (f *fakeServer) backups() workload.Backups {
-	held := workload.HeldBackup{Node: "n-000000000002", NodeName: "board-2", Path: "/var/lib/piccolo/held/backup.piccolo",
-		Held: workload.Held{Revision: 40, Epoch: 1, Time: f.past(3 * time.Hour), Bytes: 64_000, Recipient: f.key.Recipient()}}
-	list := workload.Backups{Fingerprint: farmFingerprint, Snapshots: []workload.Snapshot{}, Held: []workload.HeldBackup{held}}
+func (f *fakeServer) backups() backuprecord.Backups {
+	held := backuprecord.HeldBackup{Node: "n-000000000002", NodeName: "board-2", Path: "/var/lib/piccolo/held/backup.piccolo",
+		Held: backuprecord.Held{Revision: 40, Epoch: 1, Time: f.past(3 * time.Hour), Bytes: 64_000, Recipient: f.key.Recipient()}}
+	list := backuprecord.Backups{Fingerprint: farmFingerprint, Snapshots: []backuprecord.Snapshot{}, Held: []backuprecord.HeldBackup{held}}
 	if f.stale {
 		return list
 	}
-	list.Snapshots = append(list.Snapshots, workload.Snapshot{Path: "/var/lib/piccolo/snapshots/1.db", Revision: 42, Time: f.past(3 * time.Minute), Bytes: 9000})
+	list.Snapshots = append(list.Snapshots, backuprecord.Snapshot{Path: "/var/lib/piccolo/snapshots/1.db", Revision: 42, Time: f.past(3 * time.Minute), Bytes: 9000})
 	if !f.keyless {
-		list.Key = &workload.RecoveryKey{Recipient: f.key.Recipient(), CreatedAt: f.past(50 * time.Hour), OnMaster: "/var/lib/piccolo/recovery.key"}
+		list.Key = &backuprecord.RecoveryKey{Recipient: f.key.Recipient(), CreatedAt: f.past(50 * time.Hour), OnMaster: "/var/lib/piccolo/recovery.key"}
 	}
 	return list
 }
@@ -70,6 +70,6 @@ func (f *fakeServer) backupRoutes(mux *http.ServeMux) {
 			return
 		}
 		f.last <- fmt.Sprintf("key %s %v", q.Recipient, q.Replace)
-		f.write(w, 200, "application/json", workload.RecoveryKey{Recipient: q.Recipient, CreatedAt: f.now})
+		f.write(w, 200, "application/json", backuprecord.RecoveryKey{Recipient: q.Recipient, CreatedAt: f.now})
 	})
 }

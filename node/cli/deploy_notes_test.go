@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 )
 
 const brokerProject = `name: home
@@ -163,7 +164,7 @@ func TestInstallPrintsASharedWarningOnce(t *testing.T) {
 
 func TestBackupListBeginsWithVolumes(t *testing.T) {
 	t.Parallel()
-	list := workload.Backups{Snapshots: make([]workload.Snapshot, 2)}
+	list := backuprecord.Backups{Snapshots: make([]backuprecord.Snapshot, 2)}
 	scheduled := []volumebackup.Status{{Last: time.Now()}, {App: "shop", Last: time.Now()}}
 	for format, want := range map[string]string{
 		"table": "TYPE volume backup snapshot",

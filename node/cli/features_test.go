@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/host/release/releasetest"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 )
 
 // benchWith returns a CLI that is root on a real master with one feature.
@@ -45,10 +46,10 @@ func TestUpgradeCommands(t *testing.T) {
 	c.Main.Run()
 	key, dir := releasetest.NewKey(t), t.TempDir()
 	releasetest.Write(t, dir, releasetest.Options{Version: "v2.0.0", Key: key, Arches: []string{"amd64"}})
-	endWith := func(result workload.StepState) {
+	endWith := func(result upgradeplan.StepState) {
 		c.Main.Report(func(p workload.Plan, r *workload.Report) {
 			if p.Upgrade != nil && p.Upgrade.ID != "" {
-				r.Upgrade = &workload.UpgradeProgress{ID: p.Upgrade.ID, State: workload.StepPrepared}
+				r.Upgrade = &upgradeplan.UpgradeProgress{ID: p.Upgrade.ID, State: upgradeplan.StepPrepared}
 				if p.Upgrade.Install {
 					r.Upgrade.State = result
 				}
@@ -70,7 +71,7 @@ func TestUpgradeCommands(t *testing.T) {
 	if b.expect("upgrade pause", 0, "is paused", ""); !running || host.Upgrading() {
 		t.Errorf("Upgrading is %t before the pause and %t after it", running, host.Upgrading())
 	}
-	endWith(workload.StepFailed)
+	endWith(upgradeplan.StepFailed)
 	b.expect("upgrade resume", 1, "", "main: failed")
 	b.expect("upgrade status", 0, "run `piccolo upgrade resume` to retry", "")
 	runtest.Until(t, "the alert has its released ID", alerted)
@@ -80,7 +81,7 @@ func TestUpgradeCommands(t *testing.T) {
 	c.Main.Report(func(workload.Plan, *workload.Report) {})
 	b.expect("upgrade resume -d", 0, "is running", "")
 	runtest.Until(t, "the alert is cleared", func() bool { return !alerted() })
-	endWith(workload.StepDone)
+	endWith(upgradeplan.StepDone)
 	runtest.Until(t, "the upgrade ends", func() bool { return !host.Upgrading() })
 	b.expect("upgrade status", 0, "is done: 1 of 1 nodes", "")
 }

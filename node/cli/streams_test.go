@@ -18,7 +18,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/host/stream"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // streamRoutes serves logs and exec.
@@ -31,9 +31,9 @@ func (f *fakeServer) streamRoutes(mux *http.ServeMux) {
 			return
 		}
 		f.note("logs " + r.URL.Path + " tail " + q.Get("tail") + " follow " + q.Get("follow"))
-		for _, l := range []workload.LogLine{
+		for _, l := range []streamproto.LogLine{
 			{Node: "n-000000000001", NodeName: "board-1", Container: "web", App: "shop", Service: "web", Slot: 1, Time: at, Stream: "stdout", Text: "up \x1b[31mred\x1b[0m \x1b[2J"},
-			{NodeName: "board-2", Container: "db", Time: at, Stream: workload.FromPiccolo, Text: "the connection to the node is lost"},
+			{NodeName: "board-2", Container: "db", Time: at, Stream: streamproto.FromPiccolo, Text: "the connection to the node is lost"},
 			{Node: "n-000000000002", NodeName: "board-2", Container: "db", App: "shop", Service: "db", Time: at.Add(time.Second), Stream: "stderr", Text: "ready"},
 		} {
 			_ = json.NewEncoder(w).Encode(l)
@@ -42,7 +42,7 @@ func (f *fakeServer) streamRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /api/v1/logs", lines)
 	mux.HandleFunc("GET /api/v1/nodes/{id}/containers/{container}/logs", lines)
 	mux.HandleFunc("POST /api/v1/nodes/{id}/containers/{container}/exec", func(w http.ResponseWriter, r *http.Request) {
-		var q workload.ExecRequest
+		var q streamproto.ExecRequest
 		_ = json.NewDecoder(r.Body).Decode(&q)
 		conn, _, err := http.NewResponseController(w).Hijack()
 		if err != nil {
@@ -64,34 +64,34 @@ func (f *fakeServer) note(what string) {
 	}
 }
 
-func runFake(c *stream.Conn, container string, q workload.ExecRequest) workload.StreamEnd {
+func runFake(c *stream.Conn, container string, q streamproto.ExecRequest) streamproto.StreamEnd {
 	switch q.Command[0] {
 	case "exit":
-		_ = c.Write(workload.PieceStderr, []byte("bye\n"))
-		return workload.StreamEnd{ExitCode: 42}
+		_ = c.Write(streamproto.PieceStderr, []byte("bye\n"))
+		return streamproto.StreamEnd{ExitCode: 42}
 	case "cat", "size":
 		if q.TTY {
-			_ = c.Write(workload.PieceStdout, fmt.Appendf(nil, "%dx%d\r\n", q.Rows, q.Cols))
+			_ = c.Write(streamproto.PieceStdout, fmt.Appendf(nil, "%dx%d\r\n", q.Rows, q.Cols))
 		}
 		for q.Stdin || q.TTY {
 			p, err := c.Next()
 			switch {
-			case err != nil, p.Kind == workload.PieceClosed:
-				return workload.StreamEnd{}
-			case p.Kind == workload.PieceResize:
-				_ = c.Write(workload.PieceStdout, fmt.Appendf(nil, "%dx%d\r\n", p.Rows, p.Cols))
+			case err != nil, p.Kind == streamproto.PieceClosed:
+				return streamproto.StreamEnd{}
+			case p.Kind == streamproto.PieceResize:
+				_ = c.Write(streamproto.PieceStdout, fmt.Appendf(nil, "%dx%d\r\n", p.Rows, p.Cols))
 			case bytes.ContainsRune(p.Data, 4):
-				return workload.StreamEnd{ExitCode: 4}
-			case p.Kind == workload.PieceStdin:
-				_ = c.Write(workload.PieceStdout, p.Data)
+				return streamproto.StreamEnd{ExitCode: 4}
+			case p.Kind == streamproto.PieceStdin:
+				_ = c.Write(streamproto.PieceStdout, p.Data)
 			}
 		}
-		return workload.StreamEnd{}
+		return streamproto.StreamEnd{}
 	case "nothing":
-		return workload.StreamEnd{Fault: workload.FaultNotFound, Message: "the container has no such command"}
+		return streamproto.StreamEnd{Fault: streamproto.FaultNotFound, Message: "the container has no such command"}
 	}
-	_ = c.Write(workload.PieceStdout, fmt.Appendf(nil, "%s: %s env %v user %s tty %v %dx%d\n", container, strings.Join(q.Command, " "), q.Env, q.User, q.TTY, q.Rows, q.Cols))
-	return workload.StreamEnd{}
+	_ = c.Write(streamproto.PieceStdout, fmt.Appendf(nil, "%s: %s env %v user %s tty %v %dx%d\n", container, strings.Join(q.Command, " "), q.Env, q.User, q.TTY, q.Rows, q.Cols))
+	return streamproto.StreamEnd{}
 }
 
 // terminal opens a pseudoterminal and returns the user's side and the program's side.

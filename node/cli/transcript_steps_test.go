@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/topology"
@@ -107,7 +108,7 @@ func (h household) firstDeploy() {
 	h.read("app ls")
 	h.read("app show")
 	h.read("ps")
-	h.cluster.Master().Talk.Write(h.web().ID, workload.LogLine{Time: time.Now(), Stream: "stdout", Text: "ready"})
+	h.cluster.Master().Talk.Write(h.web().ID, streamproto.LogLine{Time: time.Now(), Stream: "stdout", Text: "ready"})
 	h.read("logs web")
 	h.read("exec web -- exit 3")
 	h.read("forecast")

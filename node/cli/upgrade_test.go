@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -21,8 +21,8 @@ func TestUpgradeBackDryRunStartsNothing(t *testing.T) {
 			return
 		}
 		begun.Store(r.URL.Query().Get("dry_run") != "true")
-		b.daemon.write(w, http.StatusOK, "application/json", workload.Upgrade{Version: "v2", Back: true, State: workload.UpgradeRunning, Steps: []workload.UpgradeStep{
-			{Name: "board-2", Role: topology.RoleSub, From: "v2", To: "v1", Restarts: []string{"shop/db-1"}, State: workload.StepWaiting},
+		b.daemon.write(w, http.StatusOK, "application/json", upgradeplan.Upgrade{Version: "v2", Back: true, State: upgradeplan.UpgradeRunning, Steps: []upgradeplan.UpgradeStep{
+			{Name: "board-2", Role: topology.RoleSub, From: "v2", To: "v1", Restarts: []string{"shop/db-1"}, State: upgradeplan.StepWaiting},
 		}})
 	})
 	b.serveWith(mux)

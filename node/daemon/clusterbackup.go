@@ -16,7 +16,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/mesh"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -36,8 +36,8 @@ type backups struct {
 }
 
 // List returns this master's snapshots and the backups held by subs. On a sub, it returns only the sub's own backup.
-func (c *backups) List(context.Context) (workload.Backups, error) {
-	out := workload.Backups{Fingerprint: c.m.Fingerprint, Snapshots: []workload.Snapshot{}, Held: []workload.HeldBackup{}}
+func (c *backups) List(context.Context) (backuprecord.Backups, error) {
+	out := backuprecord.Backups{Fingerprint: c.m.Fingerprint, Snapshots: []backuprecord.Snapshot{}, Held: []backuprecord.HeldBackup{}}
 	secret := c.dir.Join(datadir.RecoveryKeyFile)
 	if _, err := os.Lstat(secret); err != nil {
 		secret = ""
@@ -45,7 +45,7 @@ func (c *backups) List(context.Context) (workload.Backups, error) {
 	if c.master == nil {
 		out.KeyFile = secret
 		if h := c.held.Holds(); h != nil {
-			out.Held = append(out.Held, workload.HeldBackup{Held: *h, Node: c.m.ID, NodeName: c.m.Name, Path: c.held.Path()})
+			out.Held = append(out.Held, backuprecord.HeldBackup{Held: *h, Node: c.m.ID, NodeName: c.m.Name, Path: c.held.Path()})
 		}
 		return out, nil
 	}
@@ -58,14 +58,14 @@ func (c *backups) List(context.Context) (workload.Backups, error) {
 		return out, err
 	}
 	for _, f := range files {
-		out.Snapshots = append(out.Snapshots, workload.Snapshot{Path: f.Path, Revision: f.Revision, Time: f.Time, Bytes: f.Bytes})
+		out.Snapshots = append(out.Snapshots, backuprecord.Snapshot{Path: f.Path, Revision: f.Revision, Time: f.Time, Bytes: f.Bytes})
 	}
 	out.Held = c.master.Held()
 	return out, nil
 }
 
 // SetKey sets the recovery key that backups are encrypted to.
-func (c *backups) SetKey(ctx context.Context, recipient string, replace bool) (workload.RecoveryKey, error) {
+func (c *backups) SetKey(ctx context.Context, recipient string, replace bool) (backuprecord.RecoveryKey, error) {
 	return c.master.SetRecoveryKey(ctx, recipient, replace)
 }
 
@@ -216,14 +216,14 @@ func (c holderChecker) Run(ctx context.Context, gate readiness.Gate) readiness.R
 	r := c.Checker.Run(ctx, gate)
 	if err := c.held.Refusal(); err != nil {
 		r.Results = append(r.Results, readiness.Result{
-			Check: workload.RecoveryKeyCheck, Severity: readiness.SeverityWarning, Found: err.Error(), Mend: "move the file off the node and keep copies in two safe places",
+			Check: backuprecord.RecoveryKeyCheck, Severity: readiness.SeverityWarning, Found: err.Error(), Mend: "move the file off the node and keep copies in two safe places",
 		})
 	}
 	return r
 }
 
 // HeldBackup returns the backup that this node holds for the masters, or nil.
-func (d *daemon) HeldBackup() *workload.Held { return d.held.Holds() }
+func (d *daemon) HeldBackup() *backuprecord.Held { return d.held.Holds() }
 
 // KeepBackup requests the backup of a store revision.
 func (d *daemon) KeepBackup(revision int64) { d.held.Ask(revision) }

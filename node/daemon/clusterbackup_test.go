@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/feature/install/setup"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 )
 
 // A snapshot that was corrupted after its verification is not sent to a sub, which could not detect the damage.
@@ -24,7 +24,7 @@ func TestHeldBackupOfADamagedSnapshot(t *testing.T) {
 		ok(t, os.WriteFile(path, b, 0o600))
 	}
 	sub := c.Add("late")
-	await(t, sub, "it holds a backup", sub.API().Backups, func(b workload.Backups) bool { return len(b.Held) > 0 })
+	await(t, sub, "it holds a backup", sub.API().Backups, func(b backuprecord.Backups) bool { return len(b.Held) > 0 })
 	held, err := os.Open(sub.Path("held", "backup.piccolo"))
 	ok(t, err)
 	defer held.Close()

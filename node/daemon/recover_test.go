@@ -16,7 +16,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/host/runtest"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
@@ -61,7 +61,7 @@ func TestRecoveredStandbyTakesOver(t *testing.T) {
 	waitNote(t, standby, sub.Name, "before")
 	annotate(t, standby, sub.Name, "after")
 	waitState(t, standby, sub, topology.StatusReady)
-	backups := await(t, sub, "a backup of the new epoch", sub.API().Backups, func(b workload.Backups) bool {
+	backups := await(t, sub, "a backup of the new epoch", sub.API().Backups, func(b backuprecord.Backups) bool {
 		return len(b.Held) == 1 && b.Held[0].Epoch == 2
 	})
 	if r := backups.Held[0].Revision; r < out.Revision {

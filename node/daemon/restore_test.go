@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/host/runtest"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
@@ -51,8 +51,8 @@ func TestAllMastersLost(t *testing.T) {
 	_, err = burnt.API().SetRecoveryKey(bounded(t), key.Recipient(), true)
 	ok(t, err)
 	held := subs[1].Path("held", "backup.piccolo")
-	await(t, burnt, "two subs hold a backup that has both", burnt.API().Backups, func(b workload.Backups) bool {
-		stale := func(h workload.HeldBackup) bool { return h.Recipient != key.Recipient() || h.Revision < v.Revision }
+	await(t, burnt, "two subs hold a backup that has both", burnt.API().Backups, func(b backuprecord.Backups) bool {
+		stale := func(h backuprecord.HeldBackup) bool { return h.Recipient != key.Recipient() || h.Revision < v.Revision }
 		return len(b.Held) == 2 && !slices.ContainsFunc(b.Held, stale)
 	})
 	own, err := subs[1].API().Backups(bounded(t))

@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/host/runtest"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -48,7 +48,7 @@ func TestStreamsReportALostNode(t *testing.T) {
 	seen(t, c.Master(), "sub-1", "sub-2")
 	r := all
 	r.Follow = true
-	f := follow(t, func(ctx context.Context, d func(workload.LogLine) error) error {
+	f := follow(t, func(ctx context.Context, d func(streamproto.LogLine) error) error {
 		_, err := conn.AppLogs(ctx, "shop", "", r, d)
 		return err
 	})
@@ -56,7 +56,7 @@ func TestStreamsReportALostNode(t *testing.T) {
 	f.wait(t, "two")
 	hanging := make(chan error, 1)
 	go func() {
-		_, _, err := run(bounded(t), conn, "sub-1", workload.ExecRequest{Container: id, Command: []string{"hang"}}, "")
+		_, _, err := run(bounded(t), conn, "sub-1", streamproto.ExecRequest{Container: id, Command: []string{"hang"}}, "")
 		hanging <- err
 	}()
 	waitStreams(t, c.Node(1), 2)
@@ -64,7 +64,7 @@ func TestStreamsReportALostNode(t *testing.T) {
 	if err := <-hanging; api.Classify(err).Kind != api.KindUnavailable {
 		t.Errorf("the command: %v", err)
 	}
-	if l := f.wait(t, "lost"); l.Stream != workload.FromPiccolo || l.NodeName != "sub-1" {
+	if l := f.wait(t, "lost"); l.Stream != streamproto.FromPiccolo || l.NodeName != "sub-1" {
 		t.Errorf("line = %+v, want Piccolo's notice about sub-1", l)
 	}
 	c.Node(2).Talk.Write(other, line(3, "three"))

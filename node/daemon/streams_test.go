@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman/podmantest"
 )
 
@@ -31,8 +32,8 @@ func instance(t testing.TB, n *nodetest.Node, app, service string, slot int, lin
 	return id
 }
 
-func line(second int, text string) workload.LogLine {
-	return workload.LogLine{Time: time.Unix(1_700_000_000+int64(second), 0).UTC(), Stream: "stdout", Text: text}
+func line(second int, text string) streamproto.LogLine {
+	return streamproto.LogLine{Time: time.Unix(1_700_000_000+int64(second), 0).UTC(), Stream: "stdout", Text: text}
 }
 
 // seen waits until a master reports a container on each of the named nodes.
@@ -43,11 +44,11 @@ func seen(t testing.TB, master *nodetest.Node, nodes ...string) {
 	}
 }
 
-var all = workload.LogRequest{Tail: workload.AllLines}
+var all = streamproto.LogRequest{Tail: streamproto.AllLines}
 
-func texts(read func(func(workload.LogLine) error) error) ([]string, error) {
+func texts(read func(func(streamproto.LogLine) error) error) ([]string, error) {
 	var out []string
-	err := read(func(l workload.LogLine) error {
+	err := read(func(l streamproto.LogLine) error {
 		out = append(out, l.NodeName+" "+l.Service+" "+l.Stream+" "+l.Text)
 		return nil
 	})
@@ -55,8 +56,8 @@ func texts(read func(func(workload.LogLine) error) error) ([]string, error) {
 }
 
 // appLogs returns the log lines of an app, or of one of its services, in the form of texts.
-func appLogs(t testing.TB, conn *client.HTTP, app, service string, r workload.LogRequest) ([]string, error) {
-	return texts(func(d func(workload.LogLine) error) error {
+func appLogs(t testing.TB, conn *client.HTTP, app, service string, r streamproto.LogRequest) ([]string, error) {
+	return texts(func(d func(streamproto.LogLine) error) error {
 		_, err := conn.AppLogs(bounded(t), app, service, r, d)
 		return err
 	})
@@ -65,17 +66,17 @@ func appLogs(t testing.TB, conn *client.HTTP, app, service string, r workload.Lo
 // followed collects the lines of a followed log.
 type followed struct {
 	mu    sync.Mutex
-	lines []workload.LogLine
+	lines []streamproto.LogLine
 	ended chan error
 	stop  context.CancelFunc
 }
 
-func follow(t testing.TB, read func(context.Context, func(workload.LogLine) error) error) *followed {
+func follow(t testing.TB, read func(context.Context, func(streamproto.LogLine) error) error) *followed {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	f := &followed{ended: make(chan error, 1), stop: cancel}
 	go func() {
-		f.ended <- read(ctx, func(l workload.LogLine) error {
+		f.ended <- read(ctx, func(l streamproto.LogLine) error {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			f.lines = append(f.lines, l)
@@ -86,9 +87,9 @@ func follow(t testing.TB, read func(context.Context, func(workload.LogLine) erro
 	return f
 }
 
-func (f *followed) wait(t testing.TB, text string) workload.LogLine {
+func (f *followed) wait(t testing.TB, text string) streamproto.LogLine {
 	t.Helper()
-	var found workload.LogLine
+	var found streamproto.LogLine
 	eventually(t, "line "+text, func() error {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -129,7 +130,7 @@ func TestLogsAndExec(t *testing.T) {
 		if ok(t, err); strings.Join(got, ",") != want {
 			t.Errorf("log lines = %v, want %s", got, want)
 		}
-		got, err = appLogs(t, conn, "shop", "web", workload.LogRequest{Tail: 1})
+		got, err = appLogs(t, conn, "shop", "web", streamproto.LogRequest{Tail: 1})
 		if ok(t, err); strings.Join(got, ",") != "sub-1 web stdout four,sub-2 web stdout five" {
 			t.Errorf("tail: %v", got)
 		}
@@ -141,7 +142,10 @@ func TestLogsAndExec(t *testing.T) {
 		r := all
 		r.Container = "shop-web-1-sub-1"
 		for name, conn := range map[string]*client.HTTP{"network": conn, "socket": c.Master().API(), "the sub's own": c.Node(1).API()} {
-			got, err := texts(func(d func(workload.LogLine) error) error { _, err := conn.Logs(bounded(t), "sub-1", r, d); return err })
+			got, err := texts(func(d func(streamproto.LogLine) error) error {
+				_, err := conn.Logs(bounded(t), "sub-1", r, d)
+				return err
+			})
 			if ok(t, err); strings.Join(got, ",") != "sub-1 web stdout one,sub-1 web stdout four" {
 				t.Errorf("%s: log lines = %v, want one and four from sub-1", name, got)
 			}
@@ -160,7 +164,7 @@ func TestLogsAndExec(t *testing.T) {
 	t.Run("a reader that stands still", func(t *testing.T) { stalled(t, conn, c.Node(1), web1) })
 	t.Run("many containers on one board", func(t *testing.T) {
 		var want []string
-		for slot := workload.MaxLogSources; slot > 0; slot-- {
+		for slot := streamproto.MaxLogSources; slot > 0; slot-- {
 			instance(t, c.Node(2), "farm", "hen", slot, 100-slot, fmt.Sprint(slot))
 			want = append(want, fmt.Sprint("sub-2 hen stdout ", slot))
 		}
@@ -174,7 +178,7 @@ func TestLogsAndExec(t *testing.T) {
 	})
 }
 
-func run(ctx context.Context, conn *client.HTTP, node string, r workload.ExecRequest, stdin string) (int, string, error) {
+func run(ctx context.Context, conn *client.HTTP, node string, r streamproto.ExecRequest, stdin string) (int, string, error) {
 	var out, errs bytes.Buffer
 	r.Stdin = stdin != ""
 	code, err := conn.Exec(ctx, node, r, client.Terminal{Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &errs})
@@ -195,16 +199,16 @@ func execution(t *testing.T, conn *client.HTTP, n *nodetest.Node, container stri
 		{[]string{"cat"}, big, 0, big, ""},
 		{[]string{"env", "a b"}, "", 0, "env a b|map[A:1]|me|/tmp|true|24x80\n", ""},
 	} {
-		r := workload.ExecRequest{Container: container, Command: x.command, Env: []string{"A=1"}, User: "me", WorkDir: "/tmp", TTY: true, Rows: 24, Cols: 80}
+		r := streamproto.ExecRequest{Container: container, Command: x.command, Env: []string{"A=1"}, User: "me", WorkDir: "/tmp", TTY: true, Rows: 24, Cols: 80}
 		code, out, err := run(bounded(t), conn, n.Name, r, x.stdin)
 		if err != nil || code != x.code || out != x.out {
 			t.Errorf("%v: %d, %.80q (%d bytes), %v", x.command, code, out, len(out), err)
 		}
 	}
-	if _, _, err := run(bounded(t), conn, n.Name, workload.ExecRequest{Container: "nobody", Command: []string{"cat"}}, ""); api.Classify(err).Kind != api.KindNotFound {
+	if _, _, err := run(bounded(t), conn, n.Name, streamproto.ExecRequest{Container: "nobody", Command: []string{"cat"}}, ""); api.Classify(err).Kind != api.KindNotFound {
 		t.Errorf("no such container: %v", err)
 	}
-	if _, _, err := run(bounded(t), conn, n.Name, workload.ExecRequest{Container: container}, ""); api.Classify(err).Kind != api.KindInvalid {
+	if _, _, err := run(bounded(t), conn, n.Name, streamproto.ExecRequest{Container: container}, ""); api.Classify(err).Kind != api.KindInvalid {
 		t.Errorf("no command: %v", err)
 	}
 	sizes, typed := make(chan [2]uint16, 1), make(chan struct{})
@@ -216,7 +220,7 @@ func execution(t *testing.T, conn *client.HTTP, n *nodetest.Node, container stri
 	})
 	in, keys := io.Pipe()
 	go func() { <-typed; _, _ = keys.Write([]byte{4}) }()
-	if _, err := conn.Exec(bounded(t), n.Name, workload.ExecRequest{Container: container, Command: []string{"size"}, Stdin: true, TTY: true}, client.Terminal{Stdin: in, Stdout: out, Stderr: out, Resize: sizes}); err != nil {
+	if _, err := conn.Exec(bounded(t), n.Name, streamproto.ExecRequest{Container: container, Command: []string{"size"}, Stdin: true, TTY: true}, client.Terminal{Stdin: in, Stdout: out, Stderr: out, Resize: sizes}); err != nil {
 		t.Errorf("size: %v", err)
 	}
 	_ = in.Close()
@@ -229,7 +233,7 @@ func execution(t *testing.T, conn *client.HTTP, n *nodetest.Node, container stri
 		}
 		cancel()
 	}()
-	if _, _, err := run(ctx, conn, n.Name, workload.ExecRequest{Container: container, Command: []string{"hang"}}, ""); err == nil {
+	if _, _, err := run(ctx, conn, n.Name, streamproto.ExecRequest{Container: container, Command: []string{"hang"}}, ""); err == nil {
 		t.Error("a hanging command ended")
 	}
 	waitStreams(t, n, 0)
@@ -246,8 +250,8 @@ func streamBounds(t *testing.T, conn *client.HTTP, n *nodetest.Node, container s
 	var all sync.WaitGroup
 	defer all.Wait()
 	defer cancel()
-	hang := workload.ExecRequest{Container: container, Command: []string{"hang"}}
-	for range workload.MaxNodeStreams {
+	hang := streamproto.ExecRequest{Container: container, Command: []string{"hang"}}
+	for range streamproto.MaxNodeStreams {
 		all.Go(func() {
 			for range 100 { // an earlier stream may still hold its place, and a busy master may ask to try again
 				_, _, err := run(ctx, conn, n.Name, hang, "")
@@ -261,7 +265,7 @@ func streamBounds(t *testing.T, conn *client.HTTP, n *nodetest.Node, container s
 			}
 		})
 	}
-	waitStreams(t, n, workload.MaxNodeStreams)
+	waitStreams(t, n, streamproto.MaxNodeStreams)
 	if _, _, err := run(bounded(t), conn, n.Name, hang, ""); api.Classify(err).Kind != api.KindTooMany {
 		t.Errorf("one more: %v", err)
 	}
@@ -272,7 +276,7 @@ func streamBounds(t *testing.T, conn *client.HTTP, n *nodetest.Node, container s
 	all.Wait()
 	waitStreams(t, n, 0)
 	eventually(t, "a place", func() error {
-		_, _, err := run(bounded(t), conn, n.Name, workload.ExecRequest{Container: container, Command: []string{"exit", "0"}}, "")
+		_, _, err := run(bounded(t), conn, n.Name, streamproto.ExecRequest{Container: container, Command: []string{"exit", "0"}}, "")
 		return err
 	})
 }
@@ -285,7 +289,7 @@ func stalled(t *testing.T, conn *client.HTTP, n *nodetest.Node, container string
 	out := writerFunc(func([]byte) { <-release })
 	go func() {
 		defer close(ended)
-		_, _ = conn.Exec(ctx, n.Name, workload.ExecRequest{Container: container, Command: []string{"flood"}}, client.Terminal{Stdout: out, Stderr: out})
+		_, _ = conn.Exec(ctx, n.Name, streamproto.ExecRequest{Container: container, Command: []string{"flood"}}, client.Terminal{Stdout: out, Stderr: out})
 	}()
 	last, since := int64(-1), time.Now()
 	eventually(t, "the command to stand still", func() error {
@@ -301,7 +305,7 @@ func stalled(t *testing.T, conn *client.HTTP, n *nodetest.Node, container string
 	if last-before > 160<<10 {
 		t.Errorf("%d bytes were taken from a command whose reader takes none", last-before)
 	}
-	if code, _, err := run(bounded(t), conn, n.Name, workload.ExecRequest{Container: container, Command: []string{"exit", "3"}}, ""); err != nil || code != 3 {
+	if code, _, err := run(bounded(t), conn, n.Name, streamproto.ExecRequest{Container: container, Command: []string{"exit", "3"}}, ""); err != nil || code != 3 {
 		t.Errorf("another command meanwhile: %d, %v", code, err)
 	}
 	cancel()

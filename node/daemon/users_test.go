@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // holder asks with a new key that has these rights.
@@ -204,7 +205,7 @@ func TestOperatorIsNotRoot(t *testing.T) {
 		containers[app] = instance(t, c.Master(), app, "web", 1, 1, "a line")
 	}
 	exec := func(conn *client.HTTP, app string) error {
-		_, _, err := run(ctx, conn, c.Master().Name, workload.ExecRequest{Container: containers[app], Command: []string{"cat"}}, "hello")
+		_, _, err := run(ctx, conn, c.Master().Name, streamproto.ExecRequest{Container: containers[app], Command: []string{"cat"}}, "hello")
 		return err
 	}
 	runtest.Eventually(t, "the containers are known", func() string {

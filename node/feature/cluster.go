@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -160,7 +161,7 @@ func (h *Host) Open(ctx context.Context, node, name string, request any) (Stream
 	if err != nil {
 		return nil, fmt.Errorf("encode the %s request: %w", name, err)
 	}
-	r := workload.StreamRequest{Feature: &workload.FeatureRequest{Name: name, Body: body}}
+	r := streamproto.StreamRequest{Feature: &streamproto.FeatureRequest{Name: name, Body: body}}
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
@@ -170,5 +171,5 @@ func (h *Host) Open(ctx context.Context, node, name string, request any) (Stream
 	}
 	c := stream.NewConn(w)
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
-	return &call{duplex: duplex{conn: c, out: workload.PieceStdin}, ctx: ctx, node: n.Name, stop: stop}, nil
+	return &call{duplex: duplex{conn: c, out: streamproto.PieceStdin}, ctx: ctx, node: n.Name, stop: stop}, nil
 }

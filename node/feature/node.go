@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/store/cache"
 )
@@ -212,13 +213,13 @@ func (n *Node) Contest(p workload.Plan) {
 }
 
 // Serve runs the handler for a request and returns the last piece of its stream.
-func (n *Node) Serve(ctx context.Context, c *stream.Conn, r workload.FeatureRequest) workload.StreamEnd {
+func (n *Node) Serve(ctx context.Context, c *stream.Conn, r streamproto.FeatureRequest) streamproto.StreamEnd {
 	err := error(api.Invalidf("this version of piccolo does not support %.40q", r.Name))
 	if h := n.handlers[r.Name]; h != nil {
-		err = h(ctx, r.Body, &duplex{conn: c, out: workload.PieceStdout})
+		err = h(ctx, r.Body, &duplex{conn: c, out: streamproto.PieceStdout})
 	}
 	if err == nil {
-		return workload.StreamEnd{}
+		return streamproto.StreamEnd{}
 	}
 	if silent, ok := errors.AsType[*hostpath.SilentError](err); ok {
 		err = api.Conflictf("%v", silent).WithHint("check its server or disk, then try again")
@@ -229,7 +230,7 @@ func (n *Node) Serve(ctx context.Context, c *stream.Conn, r workload.FeatureRequ
 	end.Hint = e.Hint
 	// During a shutdown, the services and mounts that a handler needs may be gone before the daemon is.
 	if errors.Is(e, op.ErrInterrupted) || e.Kind == api.KindInternal && n.Stopping != nil && n.Stopping() {
-		end.Fault = workload.FaultInterrupted
+		end.Fault = streamproto.FaultInterrupted
 	}
 	return end
 }

@@ -7,7 +7,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/host/stream"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // Stream is a master's connection to a handler on a node, with flow control. One goroutine may read while another one
@@ -22,7 +22,7 @@ type Stream interface {
 // duplex is one end of a stream as an io.ReadWriter.
 type duplex struct {
 	conn *stream.Conn
-	out  workload.PieceKind
+	out  streamproto.PieceKind
 	rest []byte
 	eof  bool
 }
@@ -41,7 +41,7 @@ func (d *duplex) Read(b []byte) (int, error) {
 			return 0, err
 		}
 		d.rest = p.Data
-		d.eof = p.Kind == workload.PieceClosed || p.Kind == workload.PieceEnd
+		d.eof = p.Kind == streamproto.PieceClosed || p.Kind == streamproto.PieceEnd
 	}
 	n := copy(b, d.rest)
 	d.rest = d.rest[n:]

@@ -13,6 +13,8 @@ import (
 	"piccolo.io/piccolo/node/master/monitor"
 	"piccolo.io/piccolo/node/master/usage"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/metrics"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -50,7 +52,7 @@ func (m *Master) newApps() *apps.Manager {
 		Issuers:     certs.Issuers{SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey},
 		Rekeyed:     m.opts.Rekeyed,
 		OldKeys:     m.oldKeys.Has,
-		Upgrade:     func(n topology.Node) *workload.UpgradeOrder { return m.Hooks.UpgradeOrder(n) },
+		Upgrade:     func(n topology.Node) *upgradeplan.UpgradeOrder { return m.Hooks.UpgradeOrder(n) },
 	})
 }
 
@@ -64,7 +66,7 @@ func (m *Master) Self() string { return m.opts.Self }
 func (m *Master) Usage() *usage.History { return m.usage }
 
 // UsageSince returns a node's usage over the last span.
-func (m *Master) UsageSince(node string, span time.Duration) workload.UsageHistory {
+func (m *Master) UsageSince(node string, span time.Duration) metrics.UsageHistory {
 	return m.usage.Since(node, span, time.Since(m.usage.Began), m.opts.Now().UTC())
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 )
 
 // How long ago a node was heard does not depend on
@@ -31,7 +32,7 @@ func TestBackupFromTheFutureIsReplaced(t *testing.T) {
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
 	c.snapshot.Store(&Snapshot{Revision: 9, Time: c.wall.now()})
-	key := workload.RecoveryKey{Recipient: "age1x"}
+	key := backuprecord.RecoveryKey{Recipient: "age1x"}
 	if _, _, err := c.recovery.Collection.Put(t.Context(), recoveryKey, key); err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +43,7 @@ func TestBackupFromTheFutureIsReplaced(t *testing.T) {
 		return ""
 	})
 	h := b.heartbeat()
-	h.Held = &workload.Held{Revision: 3, Epoch: 1, Bytes: 5, Recipient: key.Recipient, Time: c.wall.now().Add(1000 * time.Hour)}
+	h.Held = &backuprecord.Held{Revision: 3, Epoch: 1, Bytes: 5, Recipient: key.Recipient, Time: c.wall.now().Add(1000 * time.Hour)}
 	must[workload.HeartbeatReply](t)(c.Heartbeat(t.Context(), b.connection, h))
 	b.await("to be asked for the newest backup", func(n workload.Notice) bool { return n.Hold == 9 })
 }

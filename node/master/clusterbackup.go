@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
@@ -80,12 +81,12 @@ func (m *Master) backupHolders() []string {
 	var subs []string
 	for _, r := range m.nodes.All() {
 		said, _ := m.reports.Get(r.Key)
-		refuses := slices.ContainsFunc(said.Value.Alerts, func(a workload.Alert) bool { return a.Kind == "Readiness/"+workload.RecoveryKeyCheck })
+		refuses := slices.ContainsFunc(said.Value.Alerts, func(a workload.Alert) bool { return a.Kind == "Readiness/"+backuprecord.RecoveryKeyCheck })
 		if r.Value.Role == topology.RoleSub && r.Value.Status == topology.StatusReady && !refuses {
 			subs = append(subs, r.Key)
 		}
 	}
-	return workload.Holders(subs)
+	return backuprecord.Holders(subs)
 }
 
 // CheckBackupHolder returns an error unless the node was asked to hold a backup and calls on the connection of its session. Each
@@ -102,14 +103,14 @@ func (m *Master) CheckBackupHolder(ctx context.Context, connection, id string) e
 }
 
 // Held returns the backups that subs hold according to their last heartbeats.
-func (m *Master) Held() []workload.HeldBackup {
-	out := []workload.HeldBackup{}
+func (m *Master) Held() []backuprecord.HeldBackup {
+	out := []backuprecord.HeldBackup{}
 	for _, r := range m.nodes.All() {
 		if l, ok := m.stats.get(r.Key); ok && l.held != nil {
-			out = append(out, workload.HeldBackup{Held: *l.held, Node: r.Key, NodeName: r.Value.Name})
+			out = append(out, backuprecord.HeldBackup{Held: *l.held, Node: r.Key, NodeName: r.Value.Name})
 		}
 	}
-	lean.SortFunc(out, func(a, b workload.HeldBackup) int { return strings.Compare(a.NodeName, b.NodeName) })
+	lean.SortFunc(out, func(a, b backuprecord.HeldBackup) int { return strings.Compare(a.NodeName, b.NodeName) })
 	return out
 }
 
@@ -117,14 +118,14 @@ func (m *Master) Held() []workload.HeldBackup {
 const recoveryKey = "key"
 
 // RecoveryKey returns the key that backups are encrypted to, or false if none is set.
-func (m *Master) RecoveryKey() (workload.RecoveryKey, bool) {
+func (m *Master) RecoveryKey() (backuprecord.RecoveryKey, bool) {
 	r, ok := m.recovery.Get(recoveryKey)
 	return r.Value, ok
 }
 
 // SetRecoveryKey sets the public recovery key. Overwriting a different key requires replace.
-func (m *Master) SetRecoveryKey(ctx context.Context, recipient string, replace bool) (workload.RecoveryKey, error) {
-	key := workload.RecoveryKey{Recipient: recipient, CreatedAt: m.opts.Now().UTC()}
+func (m *Master) SetRecoveryKey(ctx context.Context, recipient string, replace bool) (backuprecord.RecoveryKey, error) {
+	key := backuprecord.RecoveryKey{Recipient: recipient, CreatedAt: m.opts.Now().UTC()}
 	old, err := m.recovery.Collection.Get(ctx, recoveryKey)
 	var revision int64
 	switch {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -12,8 +13,8 @@ func TestLastingConditionsRaiseAlerts(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	well, lost := topology.Node{Status: topology.StatusReady}, topology.Node{Status: topology.StatusNotReady, Reasons: topology.Reasons{topology.ReasonUnreachable}}
-	held := func(age time.Duration, revision int64) []workload.HeldBackup {
-		return []workload.HeldBackup{{Held: workload.Held{Time: now.Add(-age), Revision: revision}}}
+	held := func(age time.Duration, revision int64) []backuprecord.HeldBackup {
+		return []backuprecord.HeldBackup{{Held: backuprecord.Held{Time: now.Add(-age), Revision: revision}}}
 	}
 	const old = "no sub holds a backup from the last two days"
 	for name, x := range map[string]struct {

@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -22,7 +23,7 @@ type Hooks struct {
 	// returned operations are committed together with the new node.
 	ClaimBoard func(context.Context, workload.Registration) (workload.Registration, []store.Op, error)
 	// UpgradeOrder returns the upgrade order for a node's plan, or nil.
-	UpgradeOrder func(topology.Node) *workload.UpgradeOrder
+	UpgradeOrder func(topology.Node) *upgradeplan.UpgradeOrder
 	// AlertsUse reports whether a notification channel uses a secret.
 	AlertsUse func(secret string) bool
 	// CheckKey authenticates an API token that is not an administrator token, and returns store.ErrNotFound if it is
@@ -55,7 +56,7 @@ func defaultHooks() Hooks {
 		TokenUsed:    func(context.Context, string) {},
 		AddLastUse:   func(context.Context, []auth.APIRecord) {},
 		AlertsUse:    func(string) bool { return false },
-		UpgradeOrder: func(topology.Node) *workload.UpgradeOrder { return nil },
+		UpgradeOrder: func(topology.Node) *upgradeplan.UpgradeOrder { return nil },
 		ClaimBoard: func(_ context.Context, r workload.Registration) (workload.Registration, []store.Op, error) {
 			return r, nil, fmt.Errorf("%w: no board is expected", auth.ErrDenied)
 		},

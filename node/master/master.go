@@ -25,6 +25,7 @@ import (
 	"piccolo.io/piccolo/node/master/usage"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -109,7 +110,7 @@ type Master struct {
 	leases   *mirror.Table[attachment]
 	alerts   *mirror.Table[workload.Alert]
 	keyrings *mirror.Table[meshKeyring]
-	recovery *mirror.Table[workload.RecoveryKey]
+	recovery *mirror.Table[backuprecord.RecoveryKey]
 	epochs   *mirror.Table[workload.Epoch]
 	oldKeys  *mirror.Table[bool]
 	sealed   sealedPlans
@@ -206,7 +207,7 @@ func New(o Options) (*Master, error) {
 	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) {
 		m.Notify(EpochChanged)
 	})
-	onRecoveryKey := func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.reassignBackups) }
+	onRecoveryKey := func(string, *backuprecord.RecoveryKey, *backuprecord.RecoveryKey) { wake.Up(m.reassignBackups) }
 	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", onRecoveryKey)
 	m.oldKeys = mirror.New(o.Store, o.Logger, oldKeysPrefix, oldKeysKind, func(string, *bool, *bool) {
 		m.Notify(NodesChanged)

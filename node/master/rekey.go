@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -73,7 +74,7 @@ func Rekey(ctx context.Context, st *store.Member, self string, seed Seed, now ti
 			keyringKey,
 			meshKeyring{Keyring: seed.Keyring},
 		),
-		put(ctx, store.NewCollection[workload.RecoveryKey](st, "recovery", "recovery-key"), recoveryKey, seed.Recovery))
+		put(ctx, store.NewCollection[backuprecord.RecoveryKey](st, "recovery", "recovery-key"), recoveryKey, seed.Recovery))
 }
 
 func put[T any](ctx context.Context, c *store.Collection[T], key string, value T) error {

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
@@ -28,7 +29,7 @@ type Seed struct {
 	// Keyring holds the initial gossip key.
 	Keyring workload.Keyring `json:"keyring"`
 	// Recovery is the public key that backups are encrypted to.
-	Recovery workload.RecoveryKey `json:"recovery"`
+	Recovery backuprecord.RecoveryKey `json:"recovery"`
 }
 
 // writeSeed creates the seed records that do not exist yet.

@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -303,17 +304,17 @@ func TestStreamWaitsForNextSession(t *testing.T) {
 	b.detach()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := c.OpenStream(ctx, b.id, workload.StreamRequest{}); err == nil || ctx.Err() == nil {
+	if _, err := c.OpenStream(ctx, b.id, streamproto.StreamRequest{}); err == nil || ctx.Err() == nil {
 		t.Fatalf("OpenStream did not wait for the node: %v", err)
 	} else if !errors.Is(err, op.ErrInterrupted) {
 		t.Errorf("the caller would not repeat its request: %v", err)
 	}
 	ctx, cancel = context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := c.RelayStream(ctx, c.self, b.id, workload.StreamRequest{}); err == nil || ctx.Err() == nil {
+	if _, err := c.RelayStream(ctx, c.self, b.id, streamproto.StreamRequest{}); err == nil || ctx.Err() == nil {
 		t.Fatalf("RelayStream did not wait for the node: %v", err)
 	}
-	if _, err := c.RelayStream(t.Context(), b.id, c.self, workload.StreamRequest{}); !errors.Is(err, topology.ErrNotConnected) {
+	if _, err := c.RelayStream(t.Context(), b.id, c.self, streamproto.StreamRequest{}); !errors.Is(err, topology.ErrNotConnected) {
 		t.Errorf("a demoted master must be refused in a way that lets its client try another: %v", err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -23,7 +24,7 @@ type nodeStats struct {
 	usage      topology.Usage
 	applied    int64
 	applyError string
-	held       *workload.Held
+	held       *backuprecord.Held
 	own        bool // this master received the heartbeat directly
 	// leased is when this master last knew the node to hold a lease. shorter is when a shorter lease was first wanted;
 	// see keepLongerLease.

@@ -7,14 +7,14 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/sessions"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
 // OpenStream opens a stream to a node attached to any master. The stream lasts until it is closed or the node's session
 // ends.
-func (m *Master) OpenStream(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
+func (m *Master) OpenStream(ctx context.Context, node string, r streamproto.StreamRequest) (streamproto.Wire, error) {
 	m.awaitSession(ctx, node)
 	w, err := m.sessions.Open(ctx, node, r)
 	if err != nil {
@@ -27,8 +27,8 @@ func (m *Master) OpenStream(ctx context.Context, node string, r workload.StreamR
 func (m *Master) RelayStream(
 	ctx context.Context,
 	master, node string,
-	r workload.StreamRequest,
-) (workload.Wire, error) {
+	r streamproto.StreamRequest,
+) (streamproto.Wire, error) {
 	if err := m.requireMaster(ctx, master); err != nil {
 		if errors.Is(err, auth.ErrDenied) { // it was demoted during a user's request, which another master can repeat
 			err = fmt.Errorf("%w through %s, which is no longer a master",
@@ -44,7 +44,7 @@ func (m *Master) RelayStream(
 }
 
 // AcceptStream passes a stream that a node has opened to the caller that requested it.
-func (m *Master) AcceptStream(ctx context.Context, connection, node string, id uint64, w workload.Wire) error {
+func (m *Master) AcceptStream(ctx context.Context, connection, node string, id uint64, w streamproto.Wire) error {
 	_, s, err := m.sessionNode(ctx, connection, node)
 	if err != nil {
 		return err

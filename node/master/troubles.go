@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -299,8 +300,8 @@ func unheldAddresses(addresses []workload.ClusterAddress) (out []condition) {
 
 // oldBackups returns a condition if no sub holds a backup of the newest snapshot or from the last two days. An
 // unchanged cluster needs no new backup.
-func oldBackups(held []workload.HeldBackup, newest *Snapshot, now time.Time) []condition {
-	if slices.ContainsFunc(held, func(h workload.HeldBackup) bool {
+func oldBackups(held []backuprecord.HeldBackup, newest *Snapshot, now time.Time) []condition {
+	if slices.ContainsFunc(held, func(h backuprecord.HeldBackup) bool {
 		return now.Sub(h.Time) < backupAge || newest != nil && h.Revision >= newest.Revision
 	}) {
 		return nil

@@ -15,7 +15,8 @@ import (
 	"piccolo.io/piccolo/node/feature/upgrade"
 	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/node/host/release/releasetest"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/topology"
 )
@@ -51,7 +52,7 @@ func (f *fleet) phase(b *lab.Board, version string, want upgrade.Phase) (t upgra
 // stoppedAt waits until the upgrade has stopped at a board for a reason.
 func (f *fleet) stoppedAt(through, b *lab.Board, reason string) {
 	f.t.Helper()
-	if u := f.upgradeIs(through, workload.UpgradeStopped); !strings.HasPrefix(u.Message, b.Name+": ") || !strings.Contains(u.Message, reason) {
+	if u := f.upgradeIs(through, upgradeplan.UpgradeStopped); !strings.HasPrefix(u.Message, b.Name+": ") || !strings.Contains(u.Message, reason) {
 		f.t.Errorf("it has stopped at %q, not at %s for %q", u.Message, b.Name, reason)
 	}
 }
@@ -203,7 +204,7 @@ func TestUpgradeUnderPowerCuts(t *testing.T) {
 		f.piccolo(master, ok("is paused"), "upgrade pause")
 		master.PowerCut()
 		master.Start()
-		f.upgradeIs(master, workload.UpgradePaused)
+		f.upgradeIs(master, upgradeplan.UpgradePaused)
 		f.piccolo(master, ok("is done: 2 of 2"), "upgrade resume")
 		for _, b := range f.Boards() {
 			b.PowerCut()
@@ -235,9 +236,9 @@ func TestUpgradeSurvivesLostLeader(t *testing.T) {
 		}
 	}
 	leader.Start()
-	u := f.upgradeIs(other, workload.UpgradeDone)
+	u := f.upgradeIs(other, upgradeplan.UpgradeDone)
 	f.run(nextVersion, f.Boards()...)
-	slices.SortFunc(u.Steps, func(a, b workload.UpgradeStep) int { return a.StartedAt.Compare(b.StartedAt) })
+	slices.SortFunc(u.Steps, func(a, b upgradeplan.UpgradeStep) int { return a.StartedAt.Compare(b.StartedAt) })
 	for n, s := range u.Steps {
 		if n > 0 && s.StartedAt.Before(u.Steps[n-1].EndedAt) {
 			t.Errorf("%s began before %s was through", s.Name, u.Steps[n-1].Name)
@@ -247,7 +248,7 @@ func TestUpgradeSurvivesLostLeader(t *testing.T) {
 		}
 		b := f.Boards()[slices.IndexFunc(f.Boards(), func(b *lab.Board) bool { return b.Name == s.Name })]
 		backups, err := f.api(b).Backups(t.Context())
-		if err != nil || !slices.ContainsFunc(backups.Value.Snapshots, func(x workload.Snapshot) bool { return !x.Time.Before(s.StartedAt.Truncate(time.Second)) }) {
+		if err != nil || !slices.ContainsFunc(backups.Value.Snapshots, func(x backuprecord.Snapshot) bool { return !x.Time.Before(s.StartedAt.Truncate(time.Second)) }) {
 			t.Errorf("%s has no snapshot since %v: %+v, %v", s.Name, s.StartedAt, backups.Value.Snapshots, err)
 		}
 	}
@@ -263,7 +264,7 @@ func TestUpgradeCosts(t *testing.T) {
 			dir := f.put(f.Board(1), releasetest.Options{Version: nextVersion, Program: program})
 			before, written, stop := f.running(f.Boards()...), f.written(), f.load()
 			f.piccolo(f.Board(1), ok(), "upgrade --detach "+dir)
-			u := f.upgradeIs(f.Board(1), workload.UpgradeDone)
+			u := f.upgradeIs(f.Board(1), upgradeplan.UpgradeDone)
 			requests, failures := stop()
 			if len(failures) > 0 {
 				t.Errorf("%d requests failed: %q", len(failures), failures)

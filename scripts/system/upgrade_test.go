@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/host/release/releasetest"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/scripts/lab"
 )
 
@@ -125,14 +125,14 @@ func onBoard(b *lab.Board, path string) string {
 }
 
 // upgradeIs waits until a master reports this state of the upgrade.
-func (f *fleet) upgradeIs(through *lab.Board, want workload.UpgradeState) (u workload.Upgrade) {
+func (f *fleet) upgradeIs(through *lab.Board, want upgradeplan.UpgradeState) (u upgradeplan.Upgrade) {
 	f.t.Helper()
 	conn := f.api(through)
 	f.Eventually(upgradeTime+time.Duration(len(f.Boards()))*2*time.Minute, "the upgrade is "+string(want), func() (err error) {
 		if u, err = conn.Upgrade(f.t.Context()); err != nil || u.State == want {
 			return err
 		}
-		if u.State == workload.UpgradeStopped || u.State == workload.UpgradeDone {
+		if u.State == upgradeplan.UpgradeStopped || u.State == upgradeplan.UpgradeDone {
 			f.t.Fatalf("the upgrade is %s, not %s: %+v", u.State, want, u)
 		}
 		return fmt.Errorf("it is %+v", u)

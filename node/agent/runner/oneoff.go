@@ -12,6 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -46,7 +47,7 @@ type Attach func(ctx context.Context, id string, start func() error) (int, error
 
 // RunOnce runs a command in a new container like the one with the ID r.Container, and then removes it. The command is
 // stopped before that instance is stopped, replaced or moved.
-func (w *Runner) RunOnce(ctx context.Context, r workload.ExecRequest, attach Attach) (code int, err error) {
+func (w *Runner) RunOnce(ctx context.Context, r streamproto.ExecRequest, attach Attach) (code int, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	o := &oneOff{cancel: cancel}
@@ -103,7 +104,7 @@ func (w *Runner) admit(o *oneOff, container string) error {
 }
 
 // instance describes the command's container. It has no service, so that nothing takes it for a replica.
-func (o *oneOff) instance(r workload.ExecRequest) workload.Instance {
+func (o *oneOff) instance(r streamproto.ExecRequest) workload.Instance {
 	i := o.of
 	i.ID = fmt.Sprintf("%s-%s-run-%.8s", i.App, i.Service, strings.ToLower(rand.Text()))
 	i.Service = ""

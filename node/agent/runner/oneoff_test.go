@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 )
 
 // runOnce starts a command that runs until it is canceled. It returns its container and its result.
 func (r *rig) runOnce(ctx context.Context, service string) (podman.Container, <-chan error) {
-	request := workload.ExecRequest{Container: r.status(service).Container, Command: []string{"migrate"}}
+	request := streamproto.ExecRequest{Container: r.status(service).Container, Command: []string{"migrate"}}
 	started, done := make(chan podman.Container, 1), make(chan error, 1)
 	go func() {
 		defer close(started)

@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/api/piccolov1"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -351,13 +352,13 @@ func (a *Agent) Stand(ctx context.Context, mine workload.Standing) (workload.Sta
 
 // Stream opens the stream that the master requested from the node. It stays open until ctx is canceled or the wire is
 // closed.
-func (a *Agent) Stream(ctx context.Context, node string, id uint64) (workload.Wire, error) {
+func (a *Agent) Stream(ctx context.Context, node string, id uint64) (streamproto.Wire, error) {
 	return openWire(ctx, a.rpc.Stream, &piccolov1.StreamOpening{NodeId: node, Id: id})
 }
 
 // RelayStream opens a stream to a node that is attached to the remote master. It stays open until ctx is canceled or
 // the wire is closed. If the master rejects the request, the first Receive returns the error.
-func (a *Agent) RelayStream(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
+func (a *Agent) RelayStream(ctx context.Context, node string, r streamproto.StreamRequest) (streamproto.Wire, error) {
 	opening := &piccolov1.StreamOpening{NodeId: node, Request: piccolov1.FromStreamRequest(r)}
 	return openWire(ctx, piccolov1.NewMasterServiceClient(a.conn).Stream, opening)
 }
@@ -368,7 +369,7 @@ func openWire(
 	ctx context.Context,
 	call func(context.Context, ...grpc.CallOption) (pieces, error),
 	opening *piccolov1.StreamOpening,
-) (workload.Wire, error) {
+) (streamproto.Wire, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	calls, err := call(ctx)
 	if err != nil {
@@ -388,15 +389,17 @@ type wire struct {
 	cancel context.CancelFunc
 }
 
-func (w *wire) Send(p workload.Piece) error { return fromStatus(w.calls.Send(piccolov1.FromPiece(p))) }
+func (w *wire) Send(p streamproto.Piece) error {
+	return fromStatus(w.calls.Send(piccolov1.FromPiece(p)))
+}
 
-func (w *wire) Receive() (workload.Piece, error) {
+func (w *wire) Receive() (streamproto.Piece, error) {
 	p, err := w.calls.Recv()
 	if errors.Is(err, io.EOF) {
-		return workload.Piece{}, io.EOF
+		return streamproto.Piece{}, io.EOF
 	}
 	if err != nil {
-		return workload.Piece{}, fromStatus(err)
+		return streamproto.Piece{}, fromStatus(err)
 	}
 	return p.ToPiece(), nil
 }

@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/host/stream"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // cluster is a master and its sub "board", which has joined but does not run.
@@ -47,23 +47,23 @@ func startQuiet(t *testing.T) *cluster {
 // withWeb runs the sub with a container of shop/web, whose log has the line "hello". The command "hang" never exits;
 // any other copies its input and exits with 3.
 func (c *cluster) withWeb() *cluster {
-	c.board.Streams = func(s *stream.Conn, r workload.StreamRequest) workload.StreamEnd {
+	c.board.Streams = func(s *stream.Conn, r streamproto.StreamRequest) streamproto.StreamEnd {
 		if r.Logs != nil {
-			_ = json.NewEncoder(s.Writer(workload.PieceStdout)).Encode(workload.LogLine{Time: c.Now(), Stream: "stdout", Text: "hello"})
+			_ = json.NewEncoder(s.Writer(streamproto.PieceStdout)).Encode(streamproto.LogLine{Time: c.Now(), Stream: "stdout", Text: "hello"})
 			if r.Logs.Follow {
 				<-s.Done()
 			}
-			return workload.StreamEnd{}
+			return streamproto.StreamEnd{}
 		}
 		if r.Exec.Command[0] == "hang" {
 			<-s.Done()
 		}
-		for p, err := s.Next(); err == nil && p.Kind != workload.PieceClosed; p, err = s.Next() {
-			if p.Kind == workload.PieceStdin {
-				_ = s.Write(workload.PieceStdout, p.Data)
+		for p, err := s.Next(); err == nil && p.Kind != streamproto.PieceClosed; p, err = s.Next() {
+			if p.Kind == streamproto.PieceStdin {
+				_ = s.Write(streamproto.PieceStdout, p.Data)
 			}
 		}
-		return workload.StreamEnd{ExitCode: 3}
+		return streamproto.StreamEnd{ExitCode: 3}
 	}
 	c.board.Run().ReportContainers(featuretest.Container("shop", "web"))
 	return c

@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
 )
@@ -520,7 +521,7 @@ func (c *HTTP) WriteBlob(
 const snapshotTimeout = 2 * time.Minute
 
 // Backups lists the cluster's backups.
-func (c *HTTP) Backups(ctx context.Context) (Answer[workload.Backups], error) {
+func (c *HTTP) Backups(ctx context.Context) (Answer[backuprecord.Backups], error) {
 	return Read(ctx, c, api.ListBackups, op.None{})
 }
 
@@ -578,7 +579,7 @@ func (o *ownWriter) Write(b []byte) (int, error) {
 }
 
 // SetRecoveryKey sets the cluster's public recovery key.
-func (c *HTTP) SetRecoveryKey(ctx context.Context, recipient string, replace bool) (workload.RecoveryKey, error) {
+func (c *HTTP) SetRecoveryKey(ctx context.Context, recipient string, replace bool) (backuprecord.RecoveryKey, error) {
 	return api.SetRecoveryKey.Call(ctx, c, api.RecoveryKeyRequest{Recipient: recipient, Replace: replace})
 }
 

@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/metrics"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -122,6 +123,6 @@ func (c *HTTP) Health(ctx context.Context) (Answer[workload.Health], error) {
 }
 
 // Usage returns the resource usage of all nodes over the last span.
-func (c *HTTP) Usage(ctx context.Context, span time.Duration) ([]workload.UsageHistory, error) {
+func (c *HTTP) Usage(ctx context.Context, span time.Duration) ([]metrics.UsageHistory, error) {
 	return api.GetUsage.Call(ctx, c, api.UsageQuery{Last: span})
 }

@@ -23,7 +23,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/host/stream"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // Logs calls deliver for each log line of a container. The node and container are given by ID or name. It returns at
@@ -32,8 +32,8 @@ import (
 func (c *HTTP) Logs(
 	ctx context.Context,
 	node string,
-	r workload.LogRequest,
-	deliver func(workload.LogLine) error,
+	r streamproto.LogRequest,
+	deliver func(streamproto.LogLine) error,
 ) (partly bool, err error) {
 	path := "/api/v1/nodes/" + url.PathEscape(node) + "/containers/" + url.PathEscape(r.Container) + "/logs"
 	return c.logs(ctx, path, url.Values{}, r, deliver)
@@ -43,8 +43,8 @@ func (c *HTTP) Logs(
 func (c *HTTP) AppLogs(
 	ctx context.Context,
 	app, service string,
-	r workload.LogRequest,
-	deliver func(workload.LogLine) error,
+	r streamproto.LogRequest,
+	deliver func(streamproto.LogLine) error,
 ) (partly bool, err error) {
 	q := url.Values{"app": {app}}
 	if service != "" {
@@ -57,8 +57,8 @@ func (c *HTTP) logs(
 	ctx context.Context,
 	path string,
 	q url.Values,
-	r workload.LogRequest,
-	deliver func(workload.LogLine) error,
+	r streamproto.LogRequest,
+	deliver func(streamproto.LogLine) error,
 ) (partly bool, err error) {
 	q.Set("tail", strconv.Itoa(r.Tail))
 	if r.Follow {
@@ -104,7 +104,7 @@ func (c *HTTP) logs(
 		if len(bytes.TrimSpace(line)) == 0 {
 			continue // keepalive
 		}
-		var l workload.LogLine
+		var l streamproto.LogLine
 		if err := json.Unmarshal(line, &l); err != nil {
 			return partly, c.notPiccolo(fmt.Errorf("cannot decode a log line: %w", err))
 		}
@@ -127,7 +127,7 @@ type Terminal struct {
 
 // Exec runs a command in a container and returns its exit code after all output is written. The node and container are
 // given by ID or name.
-func (c *HTTP) Exec(ctx context.Context, node string, r workload.ExecRequest, t Terminal) (exitCode int, err error) {
+func (c *HTTP) Exec(ctx context.Context, node string, r streamproto.ExecRequest, t Terminal) (exitCode int, err error) {
 	doing := fmt.Sprintf("run %.80q in %s on %s", append(r.Command, "")[0], r.Container, node)
 	conn, err := c.openExec(ctx, node, r)
 	if err != nil {
@@ -141,7 +141,7 @@ func (c *HTTP) Exec(ctx context.Context, node string, r workload.ExecRequest, t 
 	if r.Stdin && t.Stdin != nil {
 		go func() { // exits after its next read
 			in := &stdin{r: t.Stdin}
-			_, err := io.Copy(s.Writer(workload.PieceStdin), in)
+			_, err := io.Copy(s.Writer(streamproto.PieceStdin), in)
 			switch {
 			case in.err != nil:
 				// Cancel instead of closing stdin, or the command would treat partial input as complete.
@@ -199,11 +199,11 @@ func (c *HTTP) output(ctx context.Context, s *stream.Conn, doing string, t Termi
 			}
 		}
 		switch p.Kind {
-		case workload.PieceStdout:
+		case streamproto.PieceStdout:
 			_, err = t.Stdout.Write(p.Data)
-		case workload.PieceStderr:
+		case streamproto.PieceStderr:
 			_, err = t.Stderr.Write(p.Data)
-		case workload.PieceEnd:
+		case streamproto.PieceEnd:
 			return p.End.ExitCode, api.FromStreamEnd(doing, p.End)
 		}
 		if err != nil {
@@ -243,7 +243,7 @@ func tcpOf(conn net.Conn) (tcp *net.TCPConn) {
 }
 
 // openExec opens a dedicated connection for the command. After the upgrade, canceling ctx no longer closes it.
-func (c *HTTP) openExec(ctx context.Context, node string, r workload.ExecRequest) (workload.Wire, error) {
+func (c *HTTP) openExec(ctx context.Context, node string, r streamproto.ExecRequest) (streamproto.Wire, error) {
 	body, err := json.Marshal(r)
 	if err != nil {
 		return nil, api.Invalidf("encode the request: %w", err)

@@ -18,7 +18,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/rest"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 func TestLogsAreDelivered(t *testing.T) {
@@ -26,11 +26,11 @@ func TestLogsAreDelivered(t *testing.T) {
 	c := start(t).withWeb()
 	s, _, _ := c.Serve()
 	conn := admin(t, c, s)
-	var got []workload.LogLine
-	take := func(l workload.LogLine) error { got = append(got, l); return nil }
-	_, err := conn.Logs(t.Context(), "board", workload.LogRequest{Container: "web", Tail: workload.AllLines}, take)
+	var got []streamproto.LogLine
+	take := func(l streamproto.LogLine) error { got = append(got, l); return nil }
+	_, err := conn.Logs(t.Context(), "board", streamproto.LogRequest{Container: "web", Tail: streamproto.AllLines}, take)
 	must(t, err)
-	_, err = conn.AppLogs(t.Context(), "shop", "web", workload.LogRequest{Tail: 3, Since: c.Now().Add(-time.Hour)}, take)
+	_, err = conn.AppLogs(t.Context(), "shop", "web", streamproto.LogRequest{Tail: 3, Since: c.Now().Add(-time.Hour)}, take)
 	must(t, err)
 	for _, l := range got {
 		if l.Text != "hello" || l.NodeName != "board" || l.Container != "web" || l.Service != "web" || l.Slot != 1 {
@@ -41,17 +41,17 @@ func TestLogsAreDelivered(t *testing.T) {
 		t.Errorf("%d lines", len(got))
 	}
 	enough := errors.New("enough")
-	if _, err := conn.AppLogs(t.Context(), "shop", "", workload.LogRequest{Follow: true}, func(workload.LogLine) error { return enough }); err != enough {
+	if _, err := conn.AppLogs(t.Context(), "shop", "", streamproto.LogRequest{Follow: true}, func(streamproto.LogLine) error { return enough }); err != enough {
 		t.Errorf("the caller's own error: %v", err)
 	}
-	_, err = conn.AppLogs(t.Context(), "none", "", workload.LogRequest{}, take)
+	_, err = conn.AppLogs(t.Context(), "none", "", streamproto.LogRequest{}, take)
 	isError(t, err, api.KindNotFound, "none")
 	sub := startSub(t).withWeb()
 	_, socket, _ := sub.Serve()
 	root, err := client.NewHTTP(client.HTTPOptions{Socket: socket})
 	must(t, err)
 	defer root.Close()
-	if partly, err := root.AppLogs(t.Context(), "shop", "", workload.LogRequest{}, take); err != nil || !partly {
+	if partly, err := root.AppLogs(t.Context(), "shop", "", streamproto.LogRequest{}, take); err != nil || !partly {
 		t.Errorf("on a sub: %v, %v", partly, err)
 	}
 }
@@ -76,7 +76,7 @@ func TestLogsThatBreakOff(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newHTTP(t, client.HTTPOptions{Socket: fake(t, x.send), Silence: 300 * time.Millisecond})
-			_, err := c.AppLogs(t.Context(), "shop", "", workload.LogRequest{}, func(workload.LogLine) error { return nil })
+			_, err := c.AppLogs(t.Context(), "shop", "", streamproto.LogRequest{}, func(streamproto.LogLine) error { return nil })
 			if err == nil || !strings.Contains(err.Error(), x.says) {
 				t.Errorf("error = %v, want it to contain %q", err, x.says)
 			}
@@ -91,14 +91,14 @@ func TestLogsOfARevokedToken(t *testing.T) {
 	h := c.Handler(func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
 	s, _, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	conn := admin(t, c, s)
-	var last workload.LogLine
-	_, err := conn.AppLogs(t.Context(), "shop", "", workload.LogRequest{Follow: true}, func(l workload.LogLine) error {
-		if last = l; l.Stream != workload.FromPiccolo {
+	var last streamproto.LogLine
+	_, err := conn.AppLogs(t.Context(), "shop", "", streamproto.LogRequest{Follow: true}, func(l streamproto.LogLine) error {
+		if last = l; l.Stream != streamproto.FromPiccolo {
 			c.RevokeToken()
 		}
 		return nil
 	})
-	if err == nil || last.Stream != workload.FromPiccolo {
+	if err == nil || last.Stream != streamproto.FromPiccolo {
 		t.Errorf("%v after %+v", err, last)
 	}
 }
@@ -110,7 +110,7 @@ func TestExecRelaysIOAndExitCode(t *testing.T) {
 	s, _, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	conn := admin(t, c, s)
 	var out, errs bytes.Buffer
-	r := workload.ExecRequest{Container: "web", Command: []string{"cat", "--password=hush"}, Stdin: true}
+	r := streamproto.ExecRequest{Container: "web", Command: []string{"cat", "--password=hush"}, Stdin: true}
 	code, err := conn.Exec(t.Context(), "board", r, client.Terminal{Stdin: strings.NewReader("typed"), Stdout: &out, Stderr: &errs})
 	if err != nil || code != 3 || out.String() != "typed" || errs.Len() > 0 {
 		t.Errorf("exit code %d, stdout %q, stderr %q, error %v; want code 3 and only \"typed\" on stdout", code, &out, &errs, err)
@@ -125,12 +125,12 @@ func TestExecRelaysIOAndExitCode(t *testing.T) {
 	isError(t, err, api.KindNotFound, "nobody")
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := conn.Exec(ctx, "board", workload.ExecRequest{Container: "web", Command: []string{"hang"}}, client.Terminal{}); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := conn.Exec(ctx, "board", streamproto.ExecRequest{Container: "web", Command: []string{"hang"}}, client.Terminal{}); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("given up: %v", err)
 	}
 	ended := make(chan error, 1)
 	go func() {
-		_, err := conn.Exec(t.Context(), "board", workload.ExecRequest{Container: "web", Command: []string{"hang"}}, client.Terminal{})
+		_, err := conn.Exec(t.Context(), "board", streamproto.ExecRequest{Container: "web", Command: []string{"hang"}}, client.Terminal{})
 		ended <- err
 	}()
 	c.RevokeToken()
@@ -175,7 +175,7 @@ func TestExecNoticesALostMaster(t *testing.T) {
 		check("the user timeout", unix.TCP_USER_TIMEOUT, 20_000)
 		check("the time until the first probe", unix.TCP_KEEPIDLE, 10)
 	})
-	_, err = conn.Exec(ctx, "board", workload.ExecRequest{Container: "web", Command: []string{"cat"}, Stdin: true}, client.Terminal{Stdin: strings.NewReader("typed"), Stdout: out})
+	_, err = conn.Exec(ctx, "board", streamproto.ExecRequest{Container: "web", Command: []string{"cat"}, Stdin: true}, client.Terminal{Stdin: strings.NewReader("typed"), Stdout: out})
 	if err != nil || !ran {
 		t.Errorf("it ran: %v, %v", ran, err)
 	}
@@ -195,7 +195,7 @@ func TestExecIsGivenUp(t *testing.T) {
 	})})
 	ended := make(chan error, 1)
 	go func() {
-		ended <- second(c.Exec(ctx, "board", workload.ExecRequest{Container: "web", Command: []string{"sh"}}, client.Terminal{}))
+		ended <- second(c.Exec(ctx, "board", streamproto.ExecRequest{Container: "web", Command: []string{"sh"}}, client.Terminal{}))
 	}()
 	select {
 	case err := <-ended:

@@ -12,6 +12,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
+	"piccolo.io/piccolo/node/workload/streamproto"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -221,9 +224,9 @@ func (x *StatusReport) Report() (workload.Report, error) {
 	r.Shares = x.GetShares()
 	r.Features = convertValues[json.RawMessage](x.GetFeatures())
 	if u := x.GetUpgrade(); u != nil {
-		r.Upgrade = &workload.UpgradeProgress{
+		r.Upgrade = &upgradeplan.UpgradeProgress{
 			ID:      u.GetId(),
-			State:   workload.StepState(u.GetState()),
+			State:   upgradeplan.StepState(u.GetState()),
 			Message: u.GetMessage(),
 		}
 	}
@@ -460,7 +463,7 @@ func (x *MasterMessage) Notice() workload.Notice {
 	case *MasterMessage_Hold:
 		return workload.Notice{Hold: m.Hold}
 	case *MasterMessage_Open:
-		return workload.Notice{Open: &workload.Open{ID: m.Open.GetId(), Request: m.Open.GetRequest().ToStreamRequest()}}
+		return workload.Notice{Open: &streamproto.Open{ID: m.Open.GetId(), Request: m.Open.GetRequest().ToStreamRequest()}}
 	case *MasterMessage_PlanRevision:
 		return workload.Notice{PlanRevision: m.PlanRevision}
 	}
@@ -684,7 +687,7 @@ func (x *Standing) ToStanding() workload.Standing {
 // MaxPiece is the maximum size of the data in a BackupPiece, in bytes.
 const MaxPiece = 64 << 10
 
-func fromHeld(h *workload.Held) *HeldBackup {
+func fromHeld(h *backuprecord.Held) *HeldBackup {
 	if h == nil {
 		return nil
 	}
@@ -697,11 +700,11 @@ func fromHeld(h *workload.Held) *HeldBackup {
 	}
 }
 
-func (x *HeldBackup) toHeld() *workload.Held {
+func (x *HeldBackup) toHeld() *backuprecord.Held {
 	if x == nil {
 		return nil
 	}
-	return &workload.Held{
+	return &backuprecord.Held{
 		Revision:  x.GetRevision(),
 		Epoch:     x.GetEpoch(),
 		Time:      toTime(x.GetTime()),

@@ -3,11 +3,12 @@ package piccolov1
 import (
 	"math"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/metrics"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // FromStreamRequest converts r to its wire form.
-func FromStreamRequest(r workload.StreamRequest) *StreamRequest {
+func FromStreamRequest(r streamproto.StreamRequest) *StreamRequest {
 	switch {
 	case r.Logs != nil:
 		return &StreamRequest{Request: &StreamRequest_Logs{&LogRequest{
@@ -50,11 +51,11 @@ func FromStreamRequest(r workload.StreamRequest) *StreamRequest {
 }
 
 // ToStreamRequest converts x from its wire form. An unknown request type yields an empty request.
-func (x *StreamRequest) ToStreamRequest() workload.StreamRequest {
+func (x *StreamRequest) ToStreamRequest() streamproto.StreamRequest {
 	switch m := x.GetRequest().(type) {
 	case *StreamRequest_Logs:
 		l := m.Logs
-		return workload.StreamRequest{Logs: &workload.LogRequest{
+		return streamproto.StreamRequest{Logs: &streamproto.LogRequest{
 			Container: l.GetContainer(),
 			Follow:    l.GetFollow(),
 			Tail:      clampInt(l.GetTail()),
@@ -63,7 +64,7 @@ func (x *StreamRequest) ToStreamRequest() workload.StreamRequest {
 		}}
 	case *StreamRequest_Exec:
 		e := m.Exec
-		return workload.StreamRequest{Exec: &workload.ExecRequest{
+		return streamproto.StreamRequest{Exec: &streamproto.ExecRequest{
 			Container:    e.GetContainer(),
 			Command:      e.GetCommand(),
 			Env:          e.GetEnv(),
@@ -78,26 +79,26 @@ func (x *StreamRequest) ToStreamRequest() workload.StreamRequest {
 		}}
 	case *StreamRequest_Scrape:
 		s := m.Scrape
-		return workload.StreamRequest{
-			Scrape: &workload.ScrapeRequest{
+		return streamproto.StreamRequest{
+			Scrape: &metrics.ScrapeRequest{
 				Instance: s.GetInstance(),
-				Endpoint: workload.MetricsEndpoint{Port: int(s.GetPort()), Path: s.GetPath()},
+				Endpoint: metrics.MetricsEndpoint{Port: int(s.GetPort()), Path: s.GetPath()},
 			},
 		}
 	case *StreamRequest_Feature:
-		return workload.StreamRequest{
-			Feature: &workload.FeatureRequest{Name: m.Feature.GetName(), Body: m.Feature.GetBody()},
+		return streamproto.StreamRequest{
+			Feature: &streamproto.FeatureRequest{Name: m.Feature.GetName(), Body: m.Feature.GetBody()},
 		}
 	case *StreamRequest_Free:
-		return workload.StreamRequest{Free: m.Free}
+		return streamproto.StreamRequest{Free: m.Free}
 	}
-	return workload.StreamRequest{}
+	return streamproto.StreamRequest{}
 }
 
 // FromPiece converts p to its wire form.
-func FromPiece(p workload.Piece) *StreamPiece {
+func FromPiece(p streamproto.Piece) *StreamPiece {
 	x := &StreamPiece{Kind: uint32(p.Kind), Data: p.Data, Rows: uint32(p.Rows), Cols: uint32(p.Cols), Credit: p.Credit}
-	if p.Kind == workload.PieceEnd {
+	if p.Kind == streamproto.PieceEnd {
 		x.End = &StreamEnd{
 			ExitCode: int32(clampInt(int64(p.End.ExitCode))),
 			Fault:    string(p.End.Fault),
@@ -109,21 +110,21 @@ func FromPiece(p workload.Piece) *StreamPiece {
 }
 
 // ToPiece converts x from its wire form. An unknown kind yields a piece of kind 0.
-func (x *StreamPiece) ToPiece() workload.Piece {
-	if x.GetKind() > uint32(workload.PieceEnd) {
-		return workload.Piece{}
+func (x *StreamPiece) ToPiece() streamproto.Piece {
+	if x.GetKind() > uint32(streamproto.PieceEnd) {
+		return streamproto.Piece{}
 	}
-	p := workload.Piece{
-		Kind:   workload.PieceKind(x.GetKind()),
+	p := streamproto.Piece{
+		Kind:   streamproto.PieceKind(x.GetKind()),
 		Data:   x.GetData(),
 		Rows:   side(x.GetRows()),
 		Cols:   side(x.GetCols()),
 		Credit: x.GetCredit(),
 	}
-	if p.Kind == workload.PieceEnd {
-		p.End = workload.StreamEnd{
+	if p.Kind == streamproto.PieceEnd {
+		p.End = streamproto.StreamEnd{
 			ExitCode: int(x.GetEnd().GetExitCode()),
-			Fault:    workload.Fault(x.GetEnd().GetFault()),
+			Fault:    streamproto.Fault(x.GetEnd().GetFault()),
 			Message:  x.GetEnd().GetMessage(),
 			Hint:     x.GetEnd().GetHint(),
 		}

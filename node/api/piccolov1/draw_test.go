@@ -6,6 +6,8 @@ import (
 	"pgregory.net/rapid"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -170,7 +172,7 @@ var heartbeats = rapid.Custom(func(t *rapid.T) workload.Heartbeat {
 	u.NetworkReceived, u.NetworkSent, u.DeviceWritten = rapid.Uint64().Draw(t, "received"), rapid.Uint64().Draw(t, "sent"), rapid.Uint64().Draw(t, "written")
 	u.FlashMBPerDay, u.UptimeSeconds = rapid.Float64().Draw(t, "flash"), rapid.Uint64().Draw(t, "uptime")
 	if rapid.Bool().Draw(t, "holds") {
-		h.Held = &workload.Held{Revision: rapid.Int64().Draw(t, "revision"), Epoch: rapid.Uint64().Draw(t, "epoch"), Time: times.Draw(t, "taken"), Bytes: rapid.Int64().Draw(t, "bytes"), Recipient: text.Draw(t, "recipient")}
+		h.Held = &backuprecord.Held{Revision: rapid.Int64().Draw(t, "revision"), Epoch: rapid.Uint64().Draw(t, "epoch"), Time: times.Draw(t, "taken"), Bytes: rapid.Int64().Draw(t, "bytes"), Recipient: text.Draw(t, "recipient")}
 	}
 	if rapid.Bool().Draw(t, "sensor") {
 		warm := rapid.Float64().Draw(t, "temperature")
@@ -204,7 +206,7 @@ var notices = rapid.Custom(func(t *rapid.T) workload.Notice {
 	case 6:
 		return workload.Notice{Hold: rapid.Int64Min(1).Draw(t, "hold")}
 	case 7:
-		return workload.Notice{Open: &workload.Open{ID: rapid.Uint64().Draw(t, "id"), Request: streamRequests.Draw(t, "request")}}
+		return workload.Notice{Open: &streamproto.Open{ID: rapid.Uint64().Draw(t, "id"), Request: streamRequests.Draw(t, "request")}}
 	}
 	return workload.Notice{}
 })
@@ -220,30 +222,30 @@ var answers = rapid.Custom(func(t *rapid.T) workload.Answer {
 	return workload.Answer{Stats: s}
 })
 
-var streamRequests = rapid.Custom(func(t *rapid.T) workload.StreamRequest {
+var streamRequests = rapid.Custom(func(t *rapid.T) streamproto.StreamRequest {
 	if rapid.Bool().Draw(t, "logs") {
-		return workload.StreamRequest{Logs: &workload.LogRequest{
+		return streamproto.StreamRequest{Logs: &streamproto.LogRequest{
 			Container: text.Draw(t, "container"), Follow: rapid.Bool().Draw(t, "follow"), Tail: int(rapid.Int32().Draw(t, "tail")), Since: times.Draw(t, "since"), Until: times.Draw(t, "until"),
 		}}
 	}
-	return workload.StreamRequest{Exec: &workload.ExecRequest{
+	return streamproto.StreamRequest{Exec: &streamproto.ExecRequest{
 		Container: text.Draw(t, "container"), Command: rapid.SliceOfN(text, 1, 3).Draw(t, "command"), Env: rapid.SliceOfN(text, 1, 3).Draw(t, "env"),
 		User: text.Draw(t, "user"), WorkDir: text.Draw(t, "dir"), Stdin: rapid.Bool().Draw(t, "stdin"), TTY: rapid.Bool().Draw(t, "tty"),
 		Rows: rapid.Uint16().Draw(t, "rows"), Cols: rapid.Uint16().Draw(t, "cols"),
 	}}
 })
 
-var pieces = rapid.Custom(func(t *rapid.T) workload.Piece {
-	switch kind := workload.PieceKind(rapid.IntRange(1, 7).Draw(t, "kind")); kind {
-	case workload.PieceClosed:
-		return workload.Piece{Kind: kind}
-	case workload.PieceResize:
-		return workload.Piece{Kind: kind, Rows: rapid.Uint16().Draw(t, "rows"), Cols: rapid.Uint16().Draw(t, "cols")}
-	case workload.PieceCredit:
-		return workload.Piece{Kind: kind, Credit: rapid.Uint32().Draw(t, "credit")}
-	case workload.PieceEnd:
-		return workload.Piece{Kind: kind, End: workload.StreamEnd{ExitCode: int(rapid.Int32().Draw(t, "code")), Fault: workload.Fault(text.Draw(t, "fault")), Message: text.Draw(t, "message")}}
+var pieces = rapid.Custom(func(t *rapid.T) streamproto.Piece {
+	switch kind := streamproto.PieceKind(rapid.IntRange(1, 7).Draw(t, "kind")); kind {
+	case streamproto.PieceClosed:
+		return streamproto.Piece{Kind: kind}
+	case streamproto.PieceResize:
+		return streamproto.Piece{Kind: kind, Rows: rapid.Uint16().Draw(t, "rows"), Cols: rapid.Uint16().Draw(t, "cols")}
+	case streamproto.PieceCredit:
+		return streamproto.Piece{Kind: kind, Credit: rapid.Uint32().Draw(t, "credit")}
+	case streamproto.PieceEnd:
+		return streamproto.Piece{Kind: kind, End: streamproto.StreamEnd{ExitCode: int(rapid.Int32().Draw(t, "code")), Fault: streamproto.Fault(text.Draw(t, "fault")), Message: text.Draw(t, "message")}}
 	default:
-		return workload.Piece{Kind: kind, Data: rapid.SliceOfN(rapid.Byte(), 1, 20).Draw(t, "data")}
+		return streamproto.Piece{Kind: kind, Data: rapid.SliceOfN(rapid.Byte(), 1, 20).Draw(t, "data")}
 	}
 })

@@ -14,7 +14,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	wire "piccolo.io/piccolo/node/host/stream"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // exec runs a command in a container. It upgrades the connection from HTTP to the framed protocol of package stream.
@@ -42,7 +42,7 @@ func (h *Handler) exec(c call) error {
 	checking.Go(func() { h.whileAllowed(ctx, c, h.mayExec(c), func() {}, cancel) })
 	defer context.AfterFunc(ctx, func() { _ = node.Close() })()
 	doing := "run a command on " + c.PathValue("id")
-	err = wire.Relay(node, client, func(err error) workload.StreamEnd {
+	err = wire.Relay(node, client, func(err error) streamproto.StreamEnd {
 		if cause := context.Cause(ctx); cause != nil {
 			err = api.Classify(cause)
 		}

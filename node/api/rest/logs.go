@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // linesType is the media type of logs: one JSON object per line. An empty line is a keepalive.
@@ -31,8 +31,8 @@ type logQuery struct {
 	Until time.Time `query:"until"`
 }
 
-func (q logQuery) of(container string) workload.LogRequest {
-	return workload.LogRequest{Container: container, Follow: q.Follow, Tail: q.Tail, Since: q.Since, Until: q.Until}
+func (q logQuery) of(container string) streamproto.LogRequest {
+	return streamproto.LogRequest{Container: container, Follow: q.Follow, Tail: q.Tail, Since: q.Since, Until: q.Until}
 }
 
 type containerLogQuery struct {
@@ -43,7 +43,7 @@ type containerLogQuery struct {
 
 // readContainerLogs streams the logs of one container, as one JSON object per line. An empty line is a keepalive. An
 // error after the first line is sent as a line whose stream is piccolo, and the connection is then aborted.
-var readContainerLogs = op.Op[containerLogQuery, workload.LogLine]{
+var readContainerLogs = op.Op[containerLogQuery, streamproto.LogLine]{
 	ID: "readContainerLogs", Route: "GET /api/v1/nodes/{id}/containers/{container}/logs",
 	Summary: "read a container's logs",
 	Needs:   auth.LogsRead, On: op.Filtered[containerLogQuery], ServedBy: op.AnyNode, Flags: op.OwnNode | op.NoWait,
@@ -54,7 +54,7 @@ func (h *Handler) logs(c call, q containerLogQuery) error {
 		_, err := api.GetNode.Run(api.AllowStale(c.Context()), h.opts.Service.Router, p, q.Node)
 		return err
 	}
-	return h.lines(c, allowed, func(ctx context.Context, deliver func(workload.LogLine) error) error {
+	return h.lines(c, allowed, func(ctx context.Context, deliver func(streamproto.LogLine) error) error {
 		return h.opts.Service.Logs(ctx, c.principal, q.Node, q.of(q.Container), deliver)
 	})
 }
@@ -68,7 +68,7 @@ type appLogQuery struct {
 
 // readAppLogs streams the logs of an app's containers in time order, in the same format as for one container. An
 // unreadable node is reported in a line whose stream is piccolo, and delays the others by at most ten seconds.
-var readAppLogs = op.Op[appLogQuery, workload.LogLine]{
+var readAppLogs = op.Op[appLogQuery, streamproto.LogLine]{
 	ID: "readAppLogs", Route: "GET /api/v1/logs", Summary: "read an app's logs",
 	Needs: auth.LogsRead, ServedBy: op.AnyNode, Flags: op.NoWait,
 	On: func(q appLogQuery) auth.Resource { return auth.OfApp(q.App) },
@@ -77,7 +77,7 @@ var readAppLogs = op.Op[appLogQuery, workload.LogLine]{
 func (h *Handler) appLogs(c call, q appLogQuery) error {
 	request := api.AppLogRequest{App: q.App, Service: q.Service, LogRequest: q.of("")}
 	allowed := func(p auth.Principal) error { return h.opts.Service.AuthorizeLogs(p, "") }
-	return h.lines(c, allowed, func(ctx context.Context, deliver func(workload.LogLine) error) error {
+	return h.lines(c, allowed, func(ctx context.Context, deliver func(streamproto.LogLine) error) error {
 		if q.Follow {
 			sub, err := h.opts.Hub.Subscribe(ctx, []string{feed.KindContainer, feed.KindNode}, "")
 			if err != nil {
@@ -104,7 +104,7 @@ func (h *Handler) appLogs(c call, q appLogQuery) error {
 func (h *Handler) lines(
 	c call,
 	allowed func(auth.Principal) error,
-	read func(context.Context, func(workload.LogLine) error) error,
+	read func(context.Context, func(streamproto.LogLine) error) error,
 ) error {
 	ctx, cancel := context.WithCancelCause(c.Context())
 	w := &lineWriter{w: c.w, rc: http.NewResponseController(c.w)}
@@ -129,7 +129,7 @@ func (h *Handler) lines(
 	case c.Context().Err() != nil:
 		return nil // the client is gone
 	}
-	_ = w.line(workload.LogLine{Time: time.Now(), Stream: workload.FromPiccolo, Text: api.Classify(err).Error()})
+	_ = w.line(streamproto.LogLine{Time: time.Now(), Stream: streamproto.FromPiccolo, Text: api.Classify(err).Error()})
 	panic(http.ErrAbortHandler)
 }
 
@@ -179,7 +179,7 @@ func (w *lineWriter) begun() bool {
 	return w.began
 }
 
-func (w *lineWriter) line(l workload.LogLine) error {
+func (w *lineWriter) line(l streamproto.LogLine) error {
 	b, err := json.Marshal(l)
 	if err != nil {
 		return err

@@ -30,6 +30,8 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -114,8 +116,8 @@ const shop = `{"name":"shop","services":[{"name":"web","mode":"replicated","repl
 // startBusy returns a cluster with all features and the app shop. The sub has a container, a volume and an alert.
 func startBusy(t *testing.T) *cluster {
 	c := start(t, daemon.Features)
-	c.board.Streams = func(s *stream.Conn, _ workload.StreamRequest) (end workload.StreamEnd) {
-		_ = json.NewEncoder(s.Writer(workload.PieceStdout)).Encode(workload.LogLine{Time: c.Now(), Stream: "stdout", Text: "hello"})
+	c.board.Streams = func(s *stream.Conn, _ streamproto.StreamRequest) (end streamproto.StreamEnd) {
+		_ = json.NewEncoder(s.Writer(streamproto.PieceStdout)).Encode(streamproto.LogLine{Time: c.Now(), Stream: "stdout", Text: "hello"})
 		return end
 	}
 	alert := workload.Alert{Kind: "Hot", Severity: workload.SeverityWarning, Message: "the board is hot", RaisedAt: c.Now()}
@@ -144,7 +146,7 @@ func uploadRelease(t *testing.T, c *cluster) string {
 		return b
 	}
 	c.putBlob(string(file(set.Manifest.Tarballs["amd64"].File)))
-	b, err := json.Marshal(workload.UpgradeRequest{Manifest: file(release.ManifestFile), Signature: file(release.SignatureFile), Except: []string{"new"}})
+	b, err := json.Marshal(upgradeplan.UpgradeRequest{Manifest: file(release.ManifestFile), Signature: file(release.SignatureFile), Except: []string{"new"}})
 	must(t, err)
 	return string(b)
 }

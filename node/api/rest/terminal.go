@@ -9,7 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	wire "piccolo.io/piccolo/node/host/stream"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // maxTerminalMessage is the maximum size of one input message, such as a paste, in bytes.
@@ -81,7 +81,7 @@ func (h *Handler) runTerminal(c call, socket *websocket.Conn, reading *sync.Wait
 			return 0, api.LostStream(doing, api.Classify(context.Cause(ctx)))
 		case err != nil:
 			return 0, api.LostStream(doing, err)
-		case piece.Kind == workload.PieceEnd:
+		case piece.Kind == streamproto.PieceEnd:
 			return piece.End.ExitCode, api.FromStreamEnd(doing, piece.End)
 		case len(piece.Data) > 0:
 			if err := h.writeSocket(socket, websocket.MessageBinary, piece.Data); err != nil {
@@ -102,7 +102,7 @@ func passInput(socket *websocket.Conn, command *wire.Conn) error {
 		var size struct{ Rows, Cols uint16 }
 		switch {
 		case kind == websocket.MessageBinary:
-			err = command.Write(workload.PieceStdin, b)
+			err = command.Write(streamproto.PieceStdin, b)
 		case json.Unmarshal(b, &size) != nil:
 			return api.Invalidf(`a text message must be {"rows": NUMBER, "cols": NUMBER}`)
 		default:

@@ -31,6 +31,7 @@ import (
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/split"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -452,7 +453,7 @@ func (w *wire) Close() error {
 	return nil
 }
 
-func (w *wire) Send(p workload.Piece) error {
+func (w *wire) Send(p streamproto.Piece) error {
 	select {
 	case <-w.over:
 		return io.ErrClosedPipe
@@ -461,14 +462,14 @@ func (w *wire) Send(p workload.Piece) error {
 	}
 }
 
-func (w *wire) Receive() (workload.Piece, error) {
+func (w *wire) Receive() (streamproto.Piece, error) {
 	select {
 	case r := <-w.in:
 		if r.err != nil {
-			return workload.Piece{}, r.err
+			return streamproto.Piece{}, r.err
 		}
 		return r.piece.ToPiece(), nil
 	case <-w.over:
-		return workload.Piece{}, io.EOF
+		return streamproto.Piece{}, io.EOF
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -172,7 +173,7 @@ func (p *Peers) LastHeard(id string) (at time.Time, now bool) {
 }
 
 // RelayStream opens a stream to a node through the master that it is attached to.
-func (p *Peers) RelayStream(ctx context.Context, master, node string, r workload.StreamRequest) (workload.Wire, error) {
+func (p *Peers) RelayStream(ctx context.Context, master, node string, r streamproto.StreamRequest) (streamproto.Wire, error) {
 	p.mu.Lock()
 	link := p.open[master]
 	p.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -21,7 +21,7 @@ import (
 // "flood" writes without end, "hang" does nothing without end.
 type Talk struct {
 	mu      sync.Mutex
-	lines   map[string][]workload.LogLine
+	lines   map[string][]streamproto.LogLine
 	more    chan struct{} // closed and recreated with every change
 	ended   map[string]bool
 	open    int
@@ -31,11 +31,11 @@ type Talk struct {
 
 // NewTalk makes a machine without containers.
 func NewTalk() *Talk {
-	return &Talk{lines: map[string][]workload.LogLine{}, ended: map[string]bool{}, more: make(chan struct{})}
+	return &Talk{lines: map[string][]streamproto.LogLine{}, ended: map[string]bool{}, more: make(chan struct{})}
 }
 
 // Write adds lines to what a container wrote.
-func (t *Talk) Write(container string, lines ...workload.LogLine) {
+func (t *Talk) Write(container string, lines ...streamproto.LogLine) {
 	t.change(func() { t.lines[container] = append(t.lines[container], lines...) })
 }
 

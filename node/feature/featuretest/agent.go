@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -89,7 +90,7 @@ func (a *agent) stats(query uint64) *workload.StatsAnswer {
 	return answer
 }
 
-func (a *agent) serve(ctx context.Context, o workload.Open) {
+func (a *agent) serve(ctx context.Context, o streamproto.Open) {
 	mine, theirs := stream.Pipe()
 	c := stream.NewConn(mine)
 	defer c.Close()
@@ -105,7 +106,7 @@ func (a *agent) serve(ctx context.Context, o workload.Open) {
 		}
 		cancel()
 	})
-	var end workload.StreamEnd
+	var end streamproto.StreamEnd
 	switch {
 	case o.Request.Feature != nil:
 		end = a.node.Serve(ctx, c, *o.Request.Feature)

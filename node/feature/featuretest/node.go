@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/topology"
 )
@@ -24,7 +25,7 @@ type Node struct {
 	// Source is nil until the node has a certificate.
 	Source *pki.Source
 	// Streams serves requests for logs and commands. Set it before Run. If it is nil, they succeed without output.
-	Streams func(*stream.Conn, workload.StreamRequest) workload.StreamEnd
+	Streams func(*stream.Conn, streamproto.StreamRequest) streamproto.StreamEnd
 	// Left is set when the API asks the node to leave the cluster.
 	Left atomic.Bool
 

@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -27,7 +28,7 @@ type PreviousLogQuery struct {
 
 // Read returns the last lines of the container that each node last removed from each slot, or of its last crash if its
 // log is in memory, in time order. A node that cannot be read is reported in a line with the stream "piccolo".
-var Read = op.Op[PreviousLogQuery, []workload.LogLine]{
+var Read = op.Op[PreviousLogQuery, []streamproto.LogLine]{
 	ID:      "readPreviousLogs",
 	Route:   "GET /api/v1/apps/{app}/previous-logs",
 	Summary: "read the last output of replaced containers",
@@ -44,15 +45,15 @@ func Serve(h *feature.Host) {
 		}
 		return func(string) any { return part }
 	})
-	readPrevious := func(ctx context.Context, _ auth.Principal, q PreviousLogQuery) ([]workload.LogLine, error) {
+	readPrevious := func(ctx context.Context, _ auth.Principal, q PreviousLogQuery) ([]streamproto.LogLine, error) {
 		nodes := slices.DeleteFunc(h.Cluster.Nodes(), func(n topology.Node) bool {
 			return n.Status == topology.StatusPending
 		})
-		var lines []workload.LogLine
-		for _, a := range feature.Ask[[]workload.LogLine](ctx, h, nodes, name, q) {
+		var lines []streamproto.LogLine
+		for _, a := range feature.Ask[[]streamproto.LogLine](ctx, h, nodes, name, q) {
 			if a.Err != nil {
 				text := api.Classify(a.Err).Message
-				a.Value = []workload.LogLine{{Time: h.Now(), Stream: workload.FromPiccolo, Text: text}}
+				a.Value = []streamproto.LogLine{{Time: h.Now(), Stream: streamproto.FromPiccolo, Text: text}}
 			}
 			for _, l := range a.Value {
 				l.Node = a.Node.ID
@@ -65,7 +66,7 @@ func Serve(h *feature.Host) {
 				strings.TrimSuffix(q.App+"/"+q.Service, "/")).
 				WithHint("omit --previous to read the current containers, including their earlier runs")
 		}
-		lean.SortStableFunc(lines, func(a, b workload.LogLine) int { return a.Time.Compare(b.Time) })
+		lean.SortStableFunc(lines, func(a, b streamproto.LogLine) int { return a.Time.Compare(b.Time) })
 		return lines, nil
 	}
 	op.Handle(h.Router, Read, readPrevious)

@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -94,7 +95,7 @@ func (f *files) keep(ctx context.Context, engine *podman.Engine, c podman.Contai
 func lastOutput(
 	c podman.Container, read func(deliver func(podman.LogLine) error) error,
 ) (file, text string, err error) {
-	line := workload.LogLine{
+	line := streamproto.LogLine{
 		Container: c.Name,
 		App:       c.Labels[workload.LabelApp],
 		Service:   c.Labels[workload.LabelService],
@@ -142,7 +143,7 @@ func (f *files) makeRoom(file string) error {
 }
 
 // read returns the selected lines. It skips what a power cut has left unreadable.
-func (f *files) read(q PreviousLogQuery) (lines []workload.LogLine) {
+func (f *files) read(q PreviousLogQuery) (lines []streamproto.LogLine) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	names := slices.Collect(maps.Keys(f.unsaved))
@@ -157,7 +158,7 @@ func (f *files) read(q PreviousLogQuery) (lines []workload.LogLine) {
 		}
 		b, _ := os.ReadFile(filepath.Join(f.dir, file))
 		for text := range strings.Lines(cmp.Or(f.unsaved[file], string(b))) {
-			var l workload.LogLine
+			var l streamproto.LogLine
 			if json.Unmarshal([]byte(text), &l) == nil {
 				lines = append(lines, l)
 			}

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -39,7 +39,7 @@ type record struct {
 }
 
 func gapRecord(text string) *record {
-	return &record{Time: time.Now(), Stream: workload.FromPiccolo, Text: "gap: " + text}
+	return &record{Time: time.Now(), Stream: streamproto.FromPiccolo, Text: "gap: " + text}
 }
 
 // line is a queue entry. An entry without a record only advances the cursor.
@@ -196,7 +196,7 @@ func (q *queue) deliver(ctx context.Context, lines []line) bool {
 func rejected(lines []line, why error) (gaps []line) {
 	counts := map[string]int{}
 	for _, l := range lines {
-		if l.record.Stream == workload.FromPiccolo {
+		if l.record.Stream == streamproto.FromPiccolo {
 			continue
 		}
 		if counts[l.at.Source.Container]++; counts[l.at.Source.Container] == 1 {

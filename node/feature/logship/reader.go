@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -128,7 +128,7 @@ func (r *reader) read(ctx context.Context) error {
 		if nano == 0 { // Loki would deduplicate identical lines with the same timestamp
 			l.Time = l.Time.Add(time.Duration(next.Lines))
 		}
-		text := strings.ToValidUTF8(l.Text[:min(len(l.Text), workload.MaxLogText)], "\uFFFD")
+		text := strings.ToValidUTF8(l.Text[:min(len(l.Text), streamproto.MaxLogText)], "\uFFFD")
 		return r.put(ctx, line{at: next, record: &record{Time: l.Time, Stream: string(l.Stream), Text: text}})
 	})
 }

@@ -18,7 +18,7 @@ import (
 	"strconv"
 	"strings"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -181,7 +181,7 @@ func (f files) send(_ context.Context, _, node string, lines []line) error {
 	for _, l := range lines {
 		src := l.at.Source
 		slot, _ := strconv.Atoi(src.Slot) // a global service has no slot
-		text, err := json.Marshal(workload.LogLine{
+		text, err := json.Marshal(streamproto.LogLine{
 			NodeName: node,
 			App:      src.App,
 			Service:  src.Service,

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -77,7 +77,7 @@ func (s syslog) send(ctx context.Context, _, node string, lines []line) error {
 	var text bytes.Buffer
 	for _, l := range lines {
 		// The facility is user; the severities are informational, error and warning.
-		priority := cmp.Or(map[string]int{string(podman.StreamErr): 11, workload.FromPiccolo: 12}[l.record.Stream], 14)
+		priority := cmp.Or(map[string]int{string(podman.StreamErr): 11, streamproto.FromPiccolo: 12}[l.record.Stream], 14)
 		src := l.at.Source
 		head := fmt.Sprintf("<%d>1 %s %s %.48s %s %s - ",
 			priority, l.record.Time.UTC().Format("2006-01-02T15:04:05.000000Z"),

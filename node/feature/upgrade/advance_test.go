@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"piccolo.io/piccolo/node/host/release"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -21,7 +21,7 @@ func manifest() release.Manifest {
 // world is a cluster with an upgrade. Boards whose names begin with m are masters, and m1 leads.
 type world struct {
 	cluster
-	u workload.Upgrade
+	u upgradeplan.Upgrade
 }
 
 func newWorld(names ...string) *world {
@@ -56,18 +56,18 @@ func (w *world) start(t rapid.TB) *world {
 	if w.u, err = w.plan(manifest(), nil); err != nil {
 		t.Fatal(err)
 	}
-	w.u.Gate = workload.UpgradeGate{Watch: topology.Duration(time.Minute), Timeout: topology.Duration(time.Minute)}
+	w.u.Gate = upgradeplan.UpgradeGate{Watch: topology.Duration(time.Minute), Timeout: topology.Duration(time.Minute)}
 	for _, b := range w.boards {
-		w.say(b.Name, workload.StepPrepared)
+		w.say(b.Name, upgradeplan.StepPrepared)
 	}
 	return w
 }
 
 // say has a board answer its order.
-func (w *world) say(name string, state workload.StepState) {
+func (w *world) say(name string, state upgradeplan.StepState) {
 	b := w.get(name)
 	if o := order(w.u, b.Node); o != nil {
-		if b.progress = (workload.UpgradeProgress{ID: o.ID, State: state, Message: "why"}); state == workload.StepDone {
+		if b.progress = (upgradeplan.UpgradeProgress{ID: o.ID, State: state, Message: "why"}); state == upgradeplan.StepDone {
 			b.Version = o.Version
 		}
 	}
@@ -85,12 +85,12 @@ func (w *world) finish() string {
 	var names []string
 	for name := w.step(); name != ""; name = w.step() {
 		names = append(names, name)
-		w.say(name, workload.StepDone)
+		w.say(name, upgradeplan.StepDone)
 	}
 	return strings.Join(names, " ")
 }
 
-func (w *world) is(t *testing.T, installs string, state workload.UpgradeState, message string) {
+func (w *world) is(t *testing.T, installs string, state upgradeplan.UpgradeState, message string) {
 	t.Helper()
 	if got := w.step(); got != installs || w.u.State != state || w.u.Message != message {
 		t.Fatalf("%q installs, and it is %s (%s); want %q, %s (%s)", got, w.u.State, w.u.Message, installs, state, message)
@@ -118,7 +118,7 @@ func TestOneSubUpgradesBeforeTheMasters(t *testing.T) {
 			if w.start(t); c.after != nil {
 				c.after(w)
 			}
-			if got := w.finish(); got != c.want || w.u.State != workload.UpgradeDone {
+			if got := w.finish(); got != c.want || w.u.State != upgradeplan.UpgradeDone {
 				t.Errorf("%s, and it is %s; want %s", got, w.u.State, c.want)
 			}
 			if o := order(w.u, w.get("m1").Node); o != nil {
@@ -149,36 +149,36 @@ func TestImpossibleUpgradesAreRefused(t *testing.T) {
 
 func TestUpgradeWaitsForPreparedNodesAndAllMasters(t *testing.T) {
 	w := newWorld("m1", "m2", "m3", "s1").start(t)
-	w.get("m3").progress = workload.UpgradeProgress{}
-	w.is(t, "", workload.UpgradeRunning, "waiting for m3 to check and fetch the release")
-	w.say("m3", workload.StepFetching)
-	w.is(t, "", workload.UpgradeRunning, "waiting for m3 to check and fetch the release")
-	w.say("m3", workload.StepInstalling)
-	w.is(t, "", workload.UpgradeRunning, "waiting for an earlier upgrade of m3 to finish")
-	w.say("m3", workload.StepPrepared)
+	w.get("m3").progress = upgradeplan.UpgradeProgress{}
+	w.is(t, "", upgradeplan.UpgradeRunning, "waiting for m3 to check and fetch the release")
+	w.say("m3", upgradeplan.StepFetching)
+	w.is(t, "", upgradeplan.UpgradeRunning, "waiting for m3 to check and fetch the release")
+	w.say("m3", upgradeplan.StepInstalling)
+	w.is(t, "", upgradeplan.UpgradeRunning, "waiting for an earlier upgrade of m3 to finish")
+	w.say("m3", upgradeplan.StepPrepared)
 	w.lose("m2")
-	w.is(t, "", workload.UpgradeRunning, "waiting for master m2, which is missing")
+	w.is(t, "", upgradeplan.UpgradeRunning, "waiting for master m2, which is missing")
 	w.find("m2")
 	w.get("m2").Seat = topology.SeatStandby
-	w.is(t, "", workload.UpgradeRunning, "waiting for masters: 2 voting now, 3 when the upgrade started")
+	w.is(t, "", upgradeplan.UpgradeRunning, "waiting for masters: 2 voting now, 3 when the upgrade started")
 	w.u = w.resume(w.u)
-	w.is(t, "s1", workload.UpgradeRunning, "")
+	w.is(t, "s1", upgradeplan.UpgradeRunning, "")
 }
 
 func TestFailureResumeAndBack(t *testing.T) {
 	w := newWorld("m1", "s1", "s2").start(t)
-	w.say("s2", workload.StepFailed)
-	w.is(t, "", workload.UpgradeStopped, "s2: why")
+	w.say("s2", upgradeplan.StepFailed)
+	w.is(t, "", upgradeplan.UpgradeStopped, "s2: why")
 	w.u = w.resume(w.u)
-	w.is(t, "", workload.UpgradeRunning, "waiting for s2 to check and fetch the release") // not stopped by its old answer
-	w.say("s2", workload.StepPrepared)
-	w.is(t, "s1", workload.UpgradeRunning, "")
-	w.say("s1", workload.StepDone)
-	w.is(t, "m1", workload.UpgradeRunning, "")
+	w.is(t, "", upgradeplan.UpgradeRunning, "waiting for s2 to check and fetch the release") // not stopped by its old answer
+	w.say("s2", upgradeplan.StepPrepared)
+	w.is(t, "s1", upgradeplan.UpgradeRunning, "")
+	w.say("s1", upgradeplan.StepDone)
+	w.is(t, "m1", upgradeplan.UpgradeRunning, "")
 	w.now = w.now.Add(2*time.Minute + reportTimeout)
-	w.is(t, "", workload.UpgradeStopped, "m1: timed out waiting for the node to report the result")
-	w.say("m1", workload.StepDone)
-	w.is(t, "", workload.UpgradeStopped, "m1: timed out waiting for the node to report the result")
+	w.is(t, "", upgradeplan.UpgradeStopped, "m1: timed out waiting for the node to report the result")
+	w.say("m1", upgradeplan.StepDone)
+	w.is(t, "", upgradeplan.UpgradeStopped, "m1: timed out waiting for the node to report the result")
 
 	forward := w.u
 	if forward.NewStore = true; func() error { _, err := w.planBack(forward); return err }() == nil {
@@ -189,8 +189,8 @@ func TestFailureResumeAndBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.u.ID = "back"
-	w.say("m1", workload.StepPrepared)
-	w.say("s1", workload.StepPrepared)
+	w.say("m1", upgradeplan.StepPrepared)
+	w.say("s1", upgradeplan.StepPrepared)
 	if got := w.finish(); got != "m1 s1" || w.get("m1").Version != "v1" {
 		t.Errorf("back went %q, to %s", got, w.get("m1").Version)
 	}
@@ -198,11 +198,11 @@ func TestFailureResumeAndBack(t *testing.T) {
 
 func TestPausesAfterRestore(t *testing.T) {
 	w := newWorld("m1", "s1").start(t)
-	w.is(t, "s1", workload.UpgradeRunning, "")
+	w.is(t, "s1", upgradeplan.UpgradeRunning, "")
 	w.epoch++
-	w.is(t, "", workload.UpgradePaused, "the masters were restored or recovered")
+	w.is(t, "", upgradeplan.UpgradePaused, "the masters were restored or recovered")
 	w.u = w.resume(w.u)
-	w.say("s1", workload.StepPrepared)
+	w.say("s1", upgradeplan.StepPrepared)
 	if got := w.finish(); got != "s1 m1" {
 		t.Errorf("after resume: %q", got)
 	}
@@ -225,7 +225,7 @@ func TestRollbackReachesEveryUpgradedNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, b := range w.boards {
-			w.say(b.Name, workload.StepPrepared)
+			w.say(b.Name, upgradeplan.StepPrepared)
 		}
 		if got := w.finish(); got != want {
 			t.Errorf("%q went back, want %q", got, want)
@@ -244,14 +244,14 @@ func TestAtMostOneNodeInstalls(t *testing.T) {
 			before, _ := w.u.Installing()
 			rapid.SampledFrom([]func(){
 				func() { w.lose(name) }, func() { w.find(name) }, func() { w.find(name) }, func() { w.find(name) }, func() { w.leader = name },
-				func() { w.say(name, workload.StepFailed) }, func() { w.say(name, workload.StepPrepared) }, func() { w.now = w.now.Add(3 * time.Minute) },
+				func() { w.say(name, upgradeplan.StepFailed) }, func() { w.say(name, upgradeplan.StepPrepared) }, func() { w.now = w.now.Add(3 * time.Minute) },
 				func() {
 					if before.Name != "" {
-						w.say(before.Name, workload.StepDone)
+						w.say(before.Name, upgradeplan.StepDone)
 					}
 				},
 				func() {
-					if w.u.State != workload.UpgradeDone {
+					if w.u.State != upgradeplan.UpgradeDone {
 						w.u = w.resume(w.u)
 					}
 				},
@@ -261,7 +261,7 @@ func TestAtMostOneNodeInstalls(t *testing.T) {
 				if o := order(w.u, b.Node); o != nil && o.Install {
 					installing++
 				}
-				if now != "" && now != before.Name && (b.Role == topology.RoleMaster && b.Lost() || w.u.State != workload.UpgradeRunning) {
+				if now != "" && now != before.Name && (b.Role == topology.RoleMaster && b.Lost() || w.u.State != upgradeplan.UpgradeRunning) {
 					t.Fatalf("%s begins while the upgrade is %s and %s is %s", now, w.u.State, b.Name, b.Status)
 				}
 			}

@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 )
 
 // spareRoom is the disk space that must stay free: a master's store rejects writes on a full disk.
@@ -22,7 +23,7 @@ const spareRoom = 32 << 20
 
 // Check returns an error if this node cannot install the release. It changes nothing. built is the source timestamp of
 // the running binary.
-func (r Root) Check(o workload.UpgradeOrder, built, now time.Time) error {
+func (r Root) Check(o upgradeplan.UpgradeOrder, built, now time.Time) error {
 	if o.Tarball.Digest == "" {
 		t, err := r.Trial()
 		if err == nil && (t.Previous.Version != o.Version || !r.has(t.Previous)) {

@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/host/release"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -82,7 +82,7 @@ type startFlags struct {
 
 func runStart(ctx context.Context, c op.Doer, f startFlags) (none op.Output, _ error) {
 	t := op.TerminalOf(ctx)
-	request := workload.UpgradeRequest{Gate: workload.UpgradeGate(f.GateFlags)}
+	request := upgradeplan.UpgradeRequest{Gate: upgradeplan.UpgradeGate(f.GateFlags)}
 	if err := request.Gate.Validate(); err != nil {
 		return none, err
 	}
@@ -94,7 +94,7 @@ func runStart(ctx context.Context, c op.Doer, f startFlags) (none op.Output, _ e
 	request.Signature = set.Signature
 	request.Except = strings.FieldsFunc(strings.Join(f.Except, ","), func(r rune) bool { return r == ',' })
 	running, err := api.GetUpgrade.Call(ctx, c, op.None{})
-	if err == nil && running.State == workload.UpgradeRunning && !f.DryRun {
+	if err == nil && running.State == upgradeplan.UpgradeRunning && !f.DryRun {
 		if running.Back || running.Version != set.Manifest.Version {
 			return none, api.Conflictf("%s is in progress", running.Title()).
 				WithHint("run `piccolo upgrade pause` before starting a different upgrade")
@@ -116,7 +116,7 @@ func runStart(ctx context.Context, c op.Doer, f startFlags) (none op.Output, _ e
 			return none, api.Invalidf("%w", err)
 		}
 	}
-	halted := running.State == workload.UpgradeStopped || running.State == workload.UpgradePaused
+	halted := running.State == upgradeplan.UpgradeStopped || running.State == upgradeplan.UpgradePaused
 	if f.DryRun || len(archs) == 0 && !halted {
 		return planPage(t, u), nil
 	}
@@ -179,7 +179,7 @@ func runBack(ctx context.Context, c op.Doer, f backFlags) (op.Output, error) {
 func runTrust(ctx context.Context, c op.Doer, text string) (out op.Output, _ error) {
 	if text == "" {
 		return op.Table(api.ListReleaseKeys, "No trusted keys found. Run `piccolo upgrade trust KEY` to add one.",
-			[]string{"ID", "KEY", "FROM"}, func(k workload.ReleaseKey) []any {
+			[]string{"ID", "KEY", "FROM"}, func(k upgradeplan.ReleaseKey) []any {
 				return []any{k.ID, k.Key, map[bool]string{true: "built-in", false: "upgrade trust"}[k.BuiltIn]}
 			}).Run(ctx, c, &op.None{})
 	}
@@ -187,7 +187,7 @@ func runTrust(ctx context.Context, c op.Doer, text string) (out op.Output, _ err
 	if err != nil {
 		return out, api.Invalidf("invalid key: %w", err)
 	}
-	var keys []workload.ReleaseKey
+	var keys []upgradeplan.ReleaseKey
 	for _, line := range lines {
 		key, err := api.TrustKey.Call(ctx, c, api.TrustRequest{Key: line})
 		if err != nil {

@@ -5,11 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 )
 
 func TestGateFlagsHaveTheDefaultsOfTheAPI(t *testing.T) {
-	for name, want := range map[string]time.Duration{"Watch": workload.DefaultUpgradeWatch, "Timeout": workload.DefaultUpgradeTimeout} {
+	for name, want := range map[string]time.Duration{"Watch": upgradeplan.DefaultUpgradeWatch, "Timeout": upgradeplan.DefaultUpgradeTimeout} {
 		if f, _ := reflect.TypeFor[GateFlags]().FieldByName(name); f.Tag.Get("default") != want.String() {
 			t.Errorf("%s has the tag %s, want the default %s", name, f.Tag, want)
 		}

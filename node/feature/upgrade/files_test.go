@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/host/release/releasetest"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 )
 
 // contents are all files of a board but the upgrade's own.
@@ -82,12 +82,12 @@ func TestCheckRefusesOrdersThatCannotBeInstalled(t *testing.T) {
 	if err := os.MkdirAll(r.path(stateDir), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	small := workload.UpgradeTarball{Digest: "d", Size: 1, UnpackedSize: 1}
-	for want, o := range map[string]workload.UpgradeOrder{
+	small := upgradeplan.UpgradeTarball{Digest: "d", Size: 1, UnpackedSize: 1}
+	for want, o := range map[string]upgradeplan.UpgradeOrder{
 		"":                                    {Built: now, Tarball: small},
 		"is older than the installed version": {Built: now.Add(-2 * time.Hour), Tarball: small},
 		"the node's clock":                    {Built: now.Add(time.Minute), Tarball: small},
-		"MiB free":                            {Built: now, Tarball: workload.UpgradeTarball{Digest: "d", UnpackedSize: 1 << 60}},
+		"MiB free":                            {Built: now, Tarball: upgradeplan.UpgradeTarball{Digest: "d", UnpackedSize: 1 << 60}},
 		"no saved copy of v1":                 {Version: "v1"},
 	} {
 		if err := r.Check(o, now.Add(-time.Hour), now); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {

@@ -7,6 +7,7 @@ import (
 
 	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -45,7 +46,7 @@ func TestGateRequiresSustainedHealth(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := gate{Trial: Trial{
-				Version: "v2", Gate: workload.UpgradeGate{Watch: topology.Duration(time.Minute), Timeout: topology.Duration(2 * time.Minute)},
+				Version: "v2", Gate: upgradeplan.UpgradeGate{Watch: topology.Duration(time.Minute), Timeout: topology.Duration(2 * time.Minute)},
 				Before: Baseline{Status: topology.StatusReady, Running: []string{"i"}, Memory: 20 << 20, Invocation: "old"},
 			}}
 			for at := range ever {

@@ -13,7 +13,7 @@ import (
 
 	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 )
 
 // Blobs is the blob store, which is shared with images.
@@ -39,7 +39,7 @@ type Options struct {
 	// Current reports whether masters of the given epoch have confirmed that the node's plan is current.
 	Current func(epoch uint64) bool
 	// Report sends progress to the masters. The argument is nil when there is no order.
-	Report func(*workload.UpgradeProgress)
+	Report func(*upgradeplan.UpgradeProgress)
 	Logger *slog.Logger
 }
 
@@ -49,11 +49,11 @@ type Installer struct {
 	changed chan struct{}
 
 	mu    sync.Mutex
-	order *workload.UpgradeOrder
+	order *upgradeplan.UpgradeOrder
 	// release releases the hold on the order's blobs.
 	release func()
 	// refused is the last attempt that was refused, which is never retried. Only Run accesses it.
-	refused workload.UpgradeProgress
+	refused upgradeplan.UpgradeProgress
 }
 
 // New returns an Installer. Call Run to start it.
@@ -62,7 +62,7 @@ func New(o Options) *Installer {
 }
 
 // SetOrder sets the upgrade order from the node's plan. o is nil if the plan has none.
-func (in *Installer) SetOrder(o *workload.UpgradeOrder) {
+func (in *Installer) SetOrder(o *upgradeplan.UpgradeOrder) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if reflect.DeepEqual(in.order, o) {
@@ -114,28 +114,28 @@ func (in *Installer) Run(ctx context.Context) error {
 const pollEvery = 500 * time.Millisecond
 
 // follow executes an order as far as possible and reports each step.
-func (in *Installer) follow(ctx context.Context, o workload.UpgradeOrder) {
-	report := func(state workload.StepState, message string) {
-		in.opts.Report(&workload.UpgradeProgress{ID: o.ID, State: state, Message: message})
+func (in *Installer) follow(ctx context.Context, o upgradeplan.UpgradeOrder) {
+	report := func(state upgradeplan.StepState, message string) {
+		in.opts.Report(&upgradeplan.UpgradeProgress{ID: o.ID, State: state, Message: message})
 	}
 	for ctx.Err() == nil {
 		t, unread := in.opts.Root.Trial()
 		switch {
 		case t.Active(), unread != nil && in.opts.Root.watched():
-			report(workload.StepInstalling, "")
+			report(upgradeplan.StepInstalling, "")
 			wake.Sleep(ctx, pollEvery)
 			continue
 		case t.ID == o.ID && t.Phase == Reverted:
-			report(workload.StepFailed, fmt.Sprintf("%s; the node rolled back to %s", t.Reason, t.Before.Version))
+			report(upgradeplan.StepFailed, fmt.Sprintf("%s; the node rolled back to %s", t.Reason, t.Before.Version))
 		case in.opts.Version == o.Version:
-			report(workload.StepDone, "")
+			report(upgradeplan.StepDone, "")
 		case in.refused.ID == o.ID:
-			report(workload.StepFailed, in.refused.Message)
+			report(upgradeplan.StepFailed, in.refused.Message)
 		default:
 			began, err := in.prepare(ctx, o, report)
 			if err != nil && ctx.Err() == nil {
 				in.opts.Logger.Warn("cannot upgrade this node", "version", o.Version, "error", err)
-				in.refused = workload.UpgradeProgress{ID: o.ID, Message: err.Error()}
+				in.refused = upgradeplan.UpgradeProgress{ID: o.ID, Message: err.Error()}
 			}
 			if began || err != nil {
 				continue
@@ -147,7 +147,7 @@ func (in *Installer) follow(ctx context.Context, o workload.UpgradeOrder) {
 
 // prepare checks the node and fetches the tarball. If it is this node's turn, it also begins the trial.
 func (in *Installer) prepare(
-	ctx context.Context, o workload.UpgradeOrder, report func(workload.StepState, string),
+	ctx context.Context, o upgradeplan.UpgradeOrder, report func(upgradeplan.StepState, string),
 ) (began bool, err error) {
 	if in.opts.Begin == nil {
 		return false, errors.New("the daemon is not running as piccolo.service: upgrade the node with install.sh")
@@ -158,14 +158,14 @@ func (in *Installer) prepare(
 	t := Trial{ID: o.ID, Version: o.Version, Gate: o.Gate, Socket: in.opts.Socket}
 	if o.Tarball.Digest != "" {
 		if !o.Install {
-			report(workload.StepFetching, "")
+			report(upgradeplan.StepFetching, "")
 		}
-		reportFailure := func(err error) { report(workload.StepFetching, err.Error()) }
+		reportFailure := func(err error) { report(upgradeplan.StepFetching, err.Error()) }
 		if t.Tarball, err = in.fetch(ctx, o.Tarball.Digest, reportFailure); err != nil {
 			return false, err
 		}
 	}
-	report(workload.StepPrepared, "")
+	report(upgradeplan.StepPrepared, "")
 	if !o.Install {
 		return false, nil
 	}

@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/node/master/records"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -19,26 +19,26 @@ import (
 const maxKeys = 20
 
 // trusted returns the trusted release signing keys.
-func (m *manager) trusted(ctx context.Context) ([]workload.ReleaseKey, error) {
-	out := []workload.ReleaseKey{}
+func (m *manager) trusted(ctx context.Context) ([]upgradeplan.ReleaseKey, error) {
+	out := []upgradeplan.ReleaseKey{}
 	for _, key := range m.h.ReleaseKeys {
-		out = append(out, workload.ReleaseKey{ID: release.KeyID(key), Key: key, BuiltIn: true})
+		out = append(out, upgradeplan.ReleaseKey{ID: release.KeyID(key), Key: key, BuiltIn: true})
 	}
 	added, err := m.keys.ListValues(ctx)
 	return append(out, added...), err
 }
 
-func (m *manager) listReleaseKeys(ctx context.Context, _ auth.Principal, _ op.None) ([]workload.ReleaseKey, error) {
+func (m *manager) listReleaseKeys(ctx context.Context, _ auth.Principal, _ op.None) ([]upgradeplan.ReleaseKey, error) {
 	return m.trusted(ctx)
 }
 
 // trustKey adds a minisign public key, unless it is already trusted.
-func (m *manager) trustKey(ctx context.Context, _ auth.Principal, r api.TrustRequest) (workload.ReleaseKey, error) {
+func (m *manager) trustKey(ctx context.Context, _ auth.Principal, r api.TrustRequest) (upgradeplan.ReleaseKey, error) {
 	line, err := release.ParseKey(r.Key)
 	if err != nil {
-		return workload.ReleaseKey{}, topology.Invalidf("%w", err)
+		return upgradeplan.ReleaseKey{}, topology.Invalidf("%w", err)
 	}
-	key := workload.ReleaseKey{ID: release.KeyID(line), Key: line}
+	key := upgradeplan.ReleaseKey{ID: release.KeyID(line), Key: line}
 	have, err := m.trusted(ctx)
 	if err != nil || slices.Contains(have, key) {
 		return key, err
@@ -59,14 +59,14 @@ func (m *manager) distrustKey(ctx context.Context, p auth.Principal, id string) 
 		return api.NotFoundf("key %q not found", topology.Shorten(id)).
 			WithHint("run `piccolo upgrade trust` to list the keys")
 	}
-	if r, _ := m.upgrade.Get(recordKey); err == nil && r.Value.Key == id && r.Value.State == workload.UpgradeRunning {
+	if r, _ := m.upgrade.Get(recordKey); err == nil && r.Value.Key == id && r.Value.State == upgradeplan.UpgradeRunning {
 		_, err = m.pauseUpgrade(ctx, p, op.None{})
 	}
 	return err
 }
 
 // verify returns the manifest and the ID of the trusted key that signed it.
-func (m *manager) verify(ctx context.Context, r workload.UpgradeRequest) (release.Manifest, string, error) {
+func (m *manager) verify(ctx context.Context, r upgradeplan.UpgradeRequest) (release.Manifest, string, error) {
 	trusted, err := m.trusted(ctx)
 	if err != nil {
 		return release.Manifest{}, "", err

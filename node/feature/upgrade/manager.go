@@ -19,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -26,8 +27,8 @@ import (
 // manager coordinates upgrades. It is safe for concurrent use.
 type manager struct {
 	h       *feature.Host
-	upgrade *records.Set[workload.Upgrade]
-	keys    *records.Direct[workload.ReleaseKey]
+	upgrade *records.Set[upgradeplan.Upgrade]
+	keys    *records.Direct[upgradeplan.ReleaseKey]
 }
 
 const (
@@ -43,10 +44,10 @@ const (
 // Serve adds the masters' part of the feature to a node.
 func Serve(h *feature.Host) {
 	m := &manager{h: h}
-	m.upgrade = feature.Open[workload.Upgrade](h, records.Kind{
+	m.upgrade = feature.Open[upgradeplan.Upgrade](h, records.Kind{
 		Prefix: "upgrade", Tag: "upgrade", Noun: "upgrade", List: "piccolo upgrade status", Format: 1, Limit: 1,
 	})
-	m.keys = feature.OpenDirect[workload.ReleaseKey](h, records.Kind{
+	m.keys = feature.OpenDirect[upgradeplan.ReleaseKey](h, records.Kind{
 		Prefix: "release-keys",
 		Tag:    "release-key",
 		Noun:   "release key",
@@ -72,7 +73,7 @@ func Serve(h *feature.Host) {
 func (m *manager) busy() bool {
 	r, _ := m.upgrade.Get(recordKey)
 	_, installing := r.Value.Installing()
-	return installing || r.Value.State == workload.UpgradeRunning
+	return installing || r.Value.State == upgradeplan.UpgradeRunning
 }
 
 func (m *manager) cluster() cluster {
@@ -96,7 +97,7 @@ func (m *manager) cluster() cluster {
 }
 
 // order returns the upgrade order for a node's plan, or nil.
-func (m *manager) order(n topology.Node) *workload.UpgradeOrder {
+func (m *manager) order(n topology.Node) *upgradeplan.UpgradeOrder {
 	if r, ok := m.upgrade.Get(recordKey); ok {
 		return order(r.Value, n)
 	}
@@ -106,7 +107,7 @@ func (m *manager) order(n topology.Node) *workload.UpgradeOrder {
 // alerts returns an alert if the upgrade has stopped.
 func (m *manager) alerts() []workload.Alert {
 	r, _ := m.upgrade.Get(recordKey)
-	if r.Value.State != workload.UpgradeStopped {
+	if r.Value.State != upgradeplan.UpgradeStopped {
 		return nil
 	}
 	return []workload.Alert{{
@@ -123,7 +124,7 @@ func noUpgrade() error {
 }
 
 // getUpgrade returns the latest upgrade, including the progress of the waiting nodes.
-func (m *manager) getUpgrade(context.Context, auth.Principal, op.None) (workload.Upgrade, error) {
+func (m *manager) getUpgrade(context.Context, auth.Principal, op.None) (upgradeplan.Upgrade, error) {
 	r, ok := m.upgrade.Get(recordKey)
 	if !ok {
 		return r.Value, noUpgrade()
@@ -133,8 +134,8 @@ func (m *manager) getUpgrade(context.Context, auth.Principal, op.None) (workload
 	u.Steps = slices.Clone(u.Steps)
 	for i, s := range u.Steps {
 		p := c.progress(u, s)
-		preparing := p.State == workload.StepFetching || p.State == workload.StepPrepared
-		if s.State == workload.StepWaiting && preparing {
+		preparing := p.State == upgradeplan.StepFetching || p.State == upgradeplan.StepPrepared
+		if s.State == upgradeplan.StepWaiting && preparing {
 			u.Steps[i].State = p.State
 			u.Steps[i].Message = p.Message
 		}
@@ -143,20 +144,20 @@ func (m *manager) getUpgrade(context.Context, auth.Principal, op.None) (workload
 }
 
 // plan verifies a release and returns the upgrade that startUpgrade would begin.
-func (m *manager) plan(ctx context.Context, r workload.UpgradeRequest) (workload.Upgrade, error) {
-	gate := workload.UpgradeGate{
-		Watch:   cmp.Or(r.Gate.Watch, topology.Duration(workload.DefaultUpgradeWatch)),
-		Timeout: cmp.Or(r.Gate.Timeout, topology.Duration(workload.DefaultUpgradeTimeout)),
+func (m *manager) plan(ctx context.Context, r upgradeplan.UpgradeRequest) (upgradeplan.Upgrade, error) {
+	gate := upgradeplan.UpgradeGate{
+		Watch:   cmp.Or(r.Gate.Watch, topology.Duration(upgradeplan.DefaultUpgradeWatch)),
+		Timeout: cmp.Or(r.Gate.Timeout, topology.Duration(upgradeplan.DefaultUpgradeTimeout)),
 	}
 	if err := gate.Validate(); err != nil {
-		return workload.Upgrade{}, err
+		return upgradeplan.Upgrade{}, err
 	}
 	manifest, key, err := m.verify(ctx, r)
 	if err != nil {
-		return workload.Upgrade{}, err
+		return upgradeplan.Upgrade{}, err
 	}
 	if manifest.Time.Before(m.h.Built) {
-		return workload.Upgrade{}, refusal{
+		return upgradeplan.Upgrade{}, refusal{
 			message: "release " + manifest.Version + " is older than this master's binary",
 			hint:    "run `piccolo upgrade back` to roll back the last upgrade",
 		}
@@ -174,7 +175,7 @@ func (m *manager) plan(ctx context.Context, r workload.UpgradeRequest) (workload
 }
 
 // startUpgrade replaces the previous upgrade, which must not be running.
-func (m *manager) startUpgrade(ctx context.Context, p auth.Principal, r api.UpgradeStart) (workload.Upgrade, error) {
+func (m *manager) startUpgrade(ctx context.Context, p auth.Principal, r api.UpgradeStart) (upgradeplan.Upgrade, error) {
 	u, err := m.plan(ctx, r.Request)
 	if err != nil || r.DryRun {
 		return u, err
@@ -185,8 +186,8 @@ func (m *manager) startUpgrade(ctx context.Context, p auth.Principal, r api.Upgr
 				WithHint("run the command again to resume the upload")
 		}
 	}
-	return m.change(ctx, func(have workload.Upgrade) (workload.Upgrade, error) {
-		if have.State == workload.UpgradeRunning {
+	return m.change(ctx, func(have upgradeplan.Upgrade) (upgradeplan.Upgrade, error) {
+		if have.State == upgradeplan.UpgradeRunning {
 			return have, refusal{
 				message: have.Title() + " is running",
 				hint: "run `piccolo upgrade status` to follow it, " +
@@ -201,7 +202,7 @@ func (m *manager) startUpgrade(ctx context.Context, p auth.Principal, r api.Upgr
 
 func newID() string { return strings.ToLower(rand.Text()[:10]) }
 
-func notInstalling(u workload.Upgrade) error {
+func notInstalling(u upgradeplan.Upgrade) error {
 	if s, busy := u.Installing(); busy {
 		return refusal{
 			message: s.Name + " is in the middle of " + u.Title(),
@@ -213,10 +214,10 @@ func notInstalling(u workload.Upgrade) error {
 }
 
 // pauseUpgrade prevents further nodes from starting their upgrade.
-func (m *manager) pauseUpgrade(ctx context.Context, _ auth.Principal, _ op.None) (workload.Upgrade, error) {
-	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
-		if u.State == workload.UpgradeRunning {
-			u.State = workload.UpgradePaused
+func (m *manager) pauseUpgrade(ctx context.Context, _ auth.Principal, _ op.None) (upgradeplan.Upgrade, error) {
+	return m.change(ctx, func(u upgradeplan.Upgrade) (upgradeplan.Upgrade, error) {
+		if u.State == upgradeplan.UpgradeRunning {
+			u.State = upgradeplan.UpgradePaused
 			u.Message = ""
 		}
 		return u, notOver(u)
@@ -224,14 +225,14 @@ func (m *manager) pauseUpgrade(ctx context.Context, _ auth.Principal, _ op.None)
 }
 
 // resumeUpgrade continues a paused or stopped upgrade.
-func (m *manager) resumeUpgrade(ctx context.Context, _ auth.Principal, _ op.None) (workload.Upgrade, error) {
+func (m *manager) resumeUpgrade(ctx context.Context, _ auth.Principal, _ op.None) (upgradeplan.Upgrade, error) {
 	keys, err := m.trusted(ctx)
 	if err != nil {
-		return workload.Upgrade{}, err
+		return upgradeplan.Upgrade{}, err
 	}
-	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
+	return m.change(ctx, func(u upgradeplan.Upgrade) (upgradeplan.Upgrade, error) {
 		var distrusted error
-		if u.Key != "" && !slices.ContainsFunc(keys, func(k workload.ReleaseKey) bool { return k.ID == u.Key }) {
+		if u.Key != "" && !slices.ContainsFunc(keys, func(k upgradeplan.ReleaseKey) bool { return k.ID == u.Key }) {
 			distrusted = refusal{
 				message: "key " + u.Key + ", which signed " + u.Version + ", is not trusted",
 				hint:    "run `piccolo upgrade trust` to trust it, or `piccolo upgrade back` to roll back",
@@ -241,11 +242,11 @@ func (m *manager) resumeUpgrade(ctx context.Context, _ auth.Principal, _ op.None
 	})
 }
 
-func notOver(u workload.Upgrade) error {
+func notOver(u upgradeplan.Upgrade) error {
 	switch u.State {
 	case "":
 		return noUpgrade()
-	case workload.UpgradeDone:
+	case upgradeplan.UpgradeDone:
 		return refusal{
 			message: u.Title() + " has finished",
 			hint:    "run `piccolo upgrade RELEASE` to start a new upgrade",
@@ -255,12 +256,12 @@ func notOver(u workload.Upgrade) error {
 }
 
 // undoUpgrade rolls the nodes changed by the latest upgrade back to their previous binaries.
-func (m *manager) undoUpgrade(ctx context.Context, p auth.Principal, o api.UpgradeOptions) (workload.Upgrade, error) {
+func (m *manager) undoUpgrade(ctx context.Context, p auth.Principal, o api.UpgradeOptions) (upgradeplan.Upgrade, error) {
 	if o.DryRun {
 		r, _ := m.upgrade.Get(recordKey)
 		return m.rollbackOf(r.Value)
 	}
-	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
+	return m.change(ctx, func(u upgradeplan.Upgrade) (upgradeplan.Upgrade, error) {
 		back, err := m.rollbackOf(u)
 		back.ID = newID()
 		back.By = p.String()
@@ -268,7 +269,7 @@ func (m *manager) undoUpgrade(ctx context.Context, p auth.Principal, o api.Upgra
 	})
 }
 
-func (m *manager) rollbackOf(u workload.Upgrade) (workload.Upgrade, error) {
+func (m *manager) rollbackOf(u upgradeplan.Upgrade) (upgradeplan.Upgrade, error) {
 	if u.State == "" {
 		return u, noUpgrade()
 	}
@@ -280,9 +281,9 @@ func (m *manager) rollbackOf(u workload.Upgrade) (workload.Upgrade, error) {
 
 // change replaces the upgrade record with the result of next. If there is no record, next receives an empty State.
 func (m *manager) change(
-	ctx context.Context, next func(workload.Upgrade) (workload.Upgrade, error), opts ...store.WriteOption,
-) (u workload.Upgrade, err error) {
-	var have store.Record[workload.Upgrade]
+	ctx context.Context, next func(upgradeplan.Upgrade) (upgradeplan.Upgrade, error), opts ...store.WriteOption,
+) (u upgradeplan.Upgrade, err error) {
+	var have store.Record[upgradeplan.Upgrade]
 	err = loop.Retry(func() error {
 		switch have, err = m.upgrade.Read(ctx, recordKey); {
 		case errors.Is(err, store.ErrUnreadable):
@@ -304,11 +305,11 @@ func (m *manager) change(
 // advance stores the next state and returns the delay until the next check, or 0 to wait for an event.
 func (m *manager) advance(ctx context.Context, w records.Writer) time.Duration {
 	r, ok := m.upgrade.Get(recordKey)
-	if !ok || r.Value.State == workload.UpgradeDone {
+	if !ok || r.Value.State == upgradeplan.UpgradeDone {
 		return 0
 	}
 	u, next := m.cluster().advance(r.Value)
-	if u.State == workload.UpgradeRunning {
+	if u.State == upgradeplan.UpgradeRunning {
 		next = loop.Earlier(next, recheck)
 	}
 	if reflect.DeepEqual(u, r.Value) {
@@ -322,7 +323,7 @@ func (m *manager) advance(ctx context.Context, w records.Writer) time.Duration {
 	return next
 }
 
-func (m *manager) logChanges(before, u workload.Upgrade) {
+func (m *manager) logChanges(before, u upgradeplan.Upgrade) {
 	for i, s := range u.Steps {
 		if before.ID == u.ID && before.Steps[i].State != s.State {
 			m.h.Event(workload.Event{

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/host/release"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -19,7 +19,7 @@ import (
 type board struct {
 	topology.Node
 	// progress is the node's latest reported progress.
-	progress workload.UpgradeProgress
+	progress upgradeplan.UpgradeProgress
 	// exclusive lists the names of the node's exclusive instances.
 	exclusive []string
 }
@@ -57,15 +57,15 @@ func (r refusal) Hint() string         { return r.hint }
 func (r refusal) Is(target error) bool { return target == topology.ErrTransition }
 
 // plan returns the upgrade to a release. except names the nodes to skip.
-func (c cluster) plan(m release.Manifest, except []string) (workload.Upgrade, error) {
-	u := workload.Upgrade{
+func (c cluster) plan(m release.Manifest, except []string) (upgradeplan.Upgrade, error) {
+	u := upgradeplan.Upgrade{
 		Version:   m.Version,
 		Built:     m.Time,
-		State:     workload.UpgradeRunning,
+		State:     upgradeplan.UpgradeRunning,
 		Voters:    c.voters(),
 		Epoch:     c.epoch,
 		StartedAt: c.now,
-		Tarballs:  map[string]workload.UpgradeTarball{},
+		Tarballs:  map[string]upgradeplan.UpgradeTarball{},
 	}
 	for _, name := range except {
 		if !slices.ContainsFunc(c.boards, func(b board) bool { return b.Name == name }) {
@@ -74,13 +74,13 @@ func (c cluster) plan(m release.Manifest, except []string) (workload.Upgrade, er
 	}
 	var old []string
 	for _, b := range c.boards {
-		s := workload.UpgradeStep{
+		s := upgradeplan.UpgradeStep{
 			Node:  b.ID,
 			Name:  b.Name,
 			Role:  b.Role,
 			From:  b.Version,
 			To:    m.Version,
-			State: workload.StepSkipped,
+			State: upgradeplan.StepSkipped,
 		}
 		switch {
 		case b.Version == m.Version:
@@ -101,10 +101,10 @@ func (c cluster) plan(m release.Manifest, except []string) (workload.Upgrade, er
 			if err != nil {
 				return u, err
 			}
-			s.State = workload.StepWaiting
+			s.State = upgradeplan.StepWaiting
 			s.Arch = arch
 			s.Restarts = b.exclusive
-			u.Tarballs[arch] = workload.UpgradeTarball{Digest: t.Digest, Size: t.Size, UnpackedSize: t.UnpackedSize}
+			u.Tarballs[arch] = upgradeplan.UpgradeTarball{Digest: t.Digest, Size: t.Size, UnpackedSize: t.UnpackedSize}
 		}
 		u.Steps = append(u.Steps, s)
 	}
@@ -135,29 +135,29 @@ func tarballFor(m release.Manifest, n topology.Node) (string, release.Tarball, e
 }
 
 // sort chooses the canary and orders the steps by rank. Skipped steps come last.
-func (c cluster) sort(steps []workload.UpgradeStep) {
+func (c cluster) sort(steps []upgradeplan.UpgradeStep) {
 	// The canary is the sub with the fewest exclusive instances.
-	lean.SortFunc(steps, func(a, b workload.UpgradeStep) int {
+	lean.SortFunc(steps, func(a, b upgradeplan.UpgradeStep) int {
 		return cmp.Or(cmp.Compare(len(a.Restarts), len(b.Restarts)), strings.Compare(a.Name, b.Name))
 	})
 	trial := ""
-	if i := slices.IndexFunc(steps, func(s workload.UpgradeStep) bool {
-		return s.State == workload.StepWaiting && s.Role == topology.RoleSub
+	if i := slices.IndexFunc(steps, func(s upgradeplan.UpgradeStep) bool {
+		return s.State == upgradeplan.StepWaiting && s.Role == topology.RoleSub
 	}); i >= 0 {
 		trial = steps[i].Node
 	}
-	rank := func(s workload.UpgradeStep) int {
-		if s.State != workload.StepWaiting {
+	rank := func(s upgradeplan.UpgradeStep) int {
+		if s.State != upgradeplan.StepWaiting {
 			return math.MaxInt
 		}
-		return workload.UpgradeRank(s.Role, s.Node == trial, s.Node == c.leader)
+		return upgradeplan.UpgradeRank(s.Role, s.Node == trial, s.Node == c.leader)
 	}
-	lean.SortStableFunc(steps, func(a, b workload.UpgradeStep) int { return cmp.Compare(rank(a), rank(b)) })
+	lean.SortStableFunc(steps, func(a, b upgradeplan.UpgradeStep) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
 // continuing merges the completed steps of an earlier upgrade to the same version into u, so that a rollback includes
 // them.
-func continuing(u, earlier workload.Upgrade) workload.Upgrade {
+func continuing(u, earlier upgradeplan.Upgrade) upgradeplan.Upgrade {
 	if earlier.Back || earlier.Version != u.Version {
 		return u
 	}
@@ -165,9 +165,9 @@ func continuing(u, earlier workload.Upgrade) workload.Upgrade {
 	u.Steps = nil
 	u.NewStore = u.NewStore || earlier.NewStore
 	for _, old := range earlier.Steps {
-		i := slices.IndexFunc(rest, func(s workload.UpgradeStep) bool { return s.Node == old.Node && s.From == s.To })
+		i := slices.IndexFunc(rest, func(s upgradeplan.UpgradeStep) bool { return s.Node == old.Node && s.From == s.To })
 		if i >= 0 && old.From != old.To {
-			old.State = workload.StepDone
+			old.State = upgradeplan.StepDone
 			old.Message = ""
 			u.Steps = append(u.Steps, old)
 			rest = slices.Delete(rest, i, i+1)
@@ -179,16 +179,16 @@ func continuing(u, earlier workload.Upgrade) workload.Upgrade {
 
 // planBack returns a rollback of the completed steps of u, in reverse order. If u is itself a rollback, it repeats the
 // incomplete steps.
-func (c cluster) planBack(u workload.Upgrade) (workload.Upgrade, error) {
-	back := workload.Upgrade{
+func (c cluster) planBack(u upgradeplan.Upgrade) (upgradeplan.Upgrade, error) {
+	back := upgradeplan.Upgrade{
 		Version:   u.Version,
 		Back:      true,
-		State:     workload.UpgradeRunning,
+		State:     upgradeplan.UpgradeRunning,
 		Gate:      u.Gate,
 		Voters:    c.voters(),
 		Epoch:     c.epoch,
 		StartedAt: c.now,
-		Steps:     []workload.UpgradeStep{},
+		Steps:     []upgradeplan.UpgradeStep{},
 	}
 	for _, s := range u.Steps {
 		earlier := s.From
@@ -196,14 +196,14 @@ func (c cluster) planBack(u workload.Upgrade) (workload.Upgrade, error) {
 			earlier = s.To
 		}
 		if b, ok := c.board(s.Node); ok && b.Version == u.Version && earlier != u.Version {
-			back.Steps = append(back.Steps, workload.UpgradeStep{
+			back.Steps = append(back.Steps, upgradeplan.UpgradeStep{
 				Node:     b.ID,
 				Name:     b.Name,
 				Role:     b.Role,
 				From:     u.Version,
 				To:       earlier,
 				Restarts: b.exclusive,
-				State:    workload.StepWaiting,
+				State:    upgradeplan.StepWaiting,
 			})
 		}
 	}
@@ -223,29 +223,29 @@ func (c cluster) planBack(u workload.Upgrade) (workload.Upgrade, error) {
 }
 
 // orderID returns an ID that is unique to each attempt of each upgrade.
-func orderID(u workload.Upgrade, s workload.UpgradeStep) string {
+func orderID(u upgradeplan.Upgrade, s upgradeplan.UpgradeStep) string {
 	return fmt.Sprintf("%s-%d", u.ID, s.Attempt)
 }
 
 // order returns the upgrade order for a node's plan, or nil.
-func order(u workload.Upgrade, n topology.Node) *workload.UpgradeOrder {
-	if u.State == workload.UpgradeDone || n.Format < 1 {
+func order(u upgradeplan.Upgrade, n topology.Node) *upgradeplan.UpgradeOrder {
+	if u.State == upgradeplan.UpgradeDone || n.Format < 1 {
 		return nil
 	}
-	var o workload.UpgradeOrder
-	i := slices.IndexFunc(u.Steps, func(s workload.UpgradeStep) bool {
-		return s.Node == n.ID && s.State != workload.StepSkipped
+	var o upgradeplan.UpgradeOrder
+	i := slices.IndexFunc(u.Steps, func(s upgradeplan.UpgradeStep) bool {
+		return s.Node == n.ID && s.State != upgradeplan.StepSkipped
 	})
 	if i >= 0 {
 		s := u.Steps[i]
-		o = workload.UpgradeOrder{
+		o = upgradeplan.UpgradeOrder{
 			ID:      orderID(u, s),
 			Version: s.To,
 			Built:   u.Built,
 			Tarball: u.Tarballs[s.Arch],
 			Gate:    u.Gate,
 			Epoch:   u.Epoch,
-			Install: s.State == workload.StepInstalling,
+			Install: s.State == upgradeplan.StepInstalling,
 		}
 	}
 	if n.Role == topology.RoleMaster {

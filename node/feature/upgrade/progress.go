@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -23,14 +23,14 @@ const (
 )
 
 // follow prints the progress until the upgrade is no longer running. Interrupting it does not stop the upgrade.
-func (f followFlags) follow(ctx context.Context, c op.Doer, u workload.Upgrade) (op.Output, error) {
+func (f followFlags) follow(ctx context.Context, c op.Doer, u upgradeplan.Upgrade) (op.Output, error) {
 	t := op.TerminalOf(ctx)
 	reported := map[string]string{}
 	lastResponse := time.Now()
 	for _, s := range u.Steps {
 		reported[s.Node] = stepText(s)
 	}
-	for !f.Detach && u.State == workload.UpgradeRunning {
+	for !f.Detach && u.State == upgradeplan.UpgradeRunning {
 		if !wake.Sleep(ctx, followEvery) {
 			t.Note("The upgrade continues in the background. Run `piccolo upgrade pause` to pause it.")
 			return op.Output{}, ctx.Err()
@@ -45,17 +45,17 @@ func (f followFlags) follow(ctx context.Context, c op.Doer, u workload.Upgrade) 
 		u = now
 		lastResponse = time.Now()
 		for _, s := range u.Steps {
-			if text := stepText(s); reported[s.Node] != text && s.State != workload.StepWaiting {
+			if text := stepText(s); reported[s.Node] != text && s.State != upgradeplan.StepWaiting {
 				reported[s.Node] = text
 				t.Note(s.Name + ": " + text)
 			}
 		}
-		if reported[""] != u.Message && u.Message != "" && u.State == workload.UpgradeRunning {
+		if reported[""] != u.Message && u.Message != "" && u.State == upgradeplan.UpgradeRunning {
 			t.Note("Status: " + u.Message + ".")
 		}
 		reported[""] = u.Message
 	}
-	if u.State == workload.UpgradeStopped {
+	if u.State == upgradeplan.UpgradeStopped {
 		return op.Output{}, &api.Error{
 			Kind:    api.KindInternal,
 			Message: u.Title() + " stopped at " + u.Message,
@@ -67,25 +67,25 @@ func (f followFlags) follow(ctx context.Context, c op.Doer, u workload.Upgrade) 
 
 const stoppedHint = "run `piccolo upgrade resume` to retry, or `piccolo upgrade back` to roll back"
 
-func stepText(s workload.UpgradeStep) string {
-	text := map[workload.StepState]string{
-		workload.StepFetching:   "fetching the release",
-		workload.StepPrepared:   "prepared",
-		workload.StepInstalling: "installing and monitoring " + s.To,
-		workload.StepDone:       "running " + s.To,
+func stepText(s upgradeplan.UpgradeStep) string {
+	text := map[upgradeplan.StepState]string{
+		upgradeplan.StepFetching:   "fetching the release",
+		upgradeplan.StepPrepared:   "prepared",
+		upgradeplan.StepInstalling: "installing and monitoring " + s.To,
+		upgradeplan.StepDone:       "running " + s.To,
 	}[s.State]
 	return strings.TrimSuffix(cmp.Or(text, strings.ToLower(string(s.State)))+": "+s.Message, ": ")
 }
 
-func summary(t op.Terminal, u workload.Upgrade) string {
+func summary(t op.Terminal, u upgradeplan.Upgrade) string {
 	var done, wanted int
 	var left []string
 	for _, s := range u.Steps {
 		switch {
-		case s.State == workload.StepDone:
+		case s.State == upgradeplan.StepDone:
 			done++
 			wanted++
-		case s.State != workload.StepSkipped:
+		case s.State != upgradeplan.StepSkipped:
 			wanted++
 		case s.From != s.To:
 			left = append(left, s.Name)
@@ -95,19 +95,19 @@ func summary(t op.Terminal, u workload.Upgrade) string {
 		return "No node runs " + u.Version + " from the last upgrade: nothing to roll back."
 	}
 	text := fmt.Sprintf("T%s is %s: %d of %d nodes", u.Title()[1:], strings.ToLower(string(u.State)), done, wanted)
-	if u.State == workload.UpgradeDone {
+	if u.State == upgradeplan.UpgradeDone {
 		text += " in " + t.Text(op.Span(u.EndedAt.Sub(u.StartedAt)))
 	}
 	if len(left) > 0 {
 		text += "; skipped: " + strings.Join(left, ", ")
 	}
-	if (u.State == workload.UpgradeRunning || u.State == workload.UpgradePaused) && u.Message != "" {
+	if (u.State == upgradeplan.UpgradeRunning || u.State == upgradeplan.UpgradePaused) && u.Message != "" {
 		text += "; " + u.Message
 	}
 	return text + "."
 }
 
-func planPage(t op.Terminal, u workload.Upgrade) op.Output {
+func planPage(t op.Terminal, u upgradeplan.Upgrade) op.Output {
 	out := op.Output{Value: u, Columns: []string{"BOARD", "ROLE", "FROM", "TO", "RESTARTS"}}
 	boards := 0
 	masters := 0
@@ -116,7 +116,7 @@ func planPage(t op.Terminal, u workload.Upgrade) op.Output {
 		if s.Role == topology.RoleMaster {
 			masters++
 		}
-		if s.State == workload.StepSkipped {
+		if s.State == upgradeplan.StepSkipped {
 			out.Rows = append(out.Rows, []any{s.Name, string(s.Role), s.From, "-", "nothing: " + s.Message})
 			continue
 		}
@@ -143,7 +143,7 @@ func planPage(t op.Terminal, u workload.Upgrade) op.Output {
 	return out
 }
 
-func statusPage(t op.Terminal, u workload.Upgrade) op.Output {
+func statusPage(t op.Terminal, u upgradeplan.Upgrade) op.Output {
 	out := op.Output{
 		Value:   u,
 		Columns: []string{"BOARD", "ROLE", "FROM", "TO", "STATE", "REASON"},
@@ -152,7 +152,7 @@ func statusPage(t op.Terminal, u workload.Upgrade) op.Output {
 	for _, s := range u.Steps {
 		out.Rows = append(out.Rows, []any{s.Name, string(s.Role), s.From, s.To, string(s.State), s.Message})
 	}
-	if u.State == workload.UpgradeStopped {
+	if u.State == upgradeplan.UpgradeStopped {
 		out.Footer = append(out.Footer, stoppedHint)
 	}
 	return out

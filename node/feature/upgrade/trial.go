@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 
 	"piccolo.io/piccolo/node/host/disk"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -31,8 +31,8 @@ type Trial struct {
 	ID      string `json:"id"`
 	Version string `json:"version"`
 	// Tarball is the path of the release. It is empty for a rollback to the files that the last upgrade replaced.
-	Tarball string               `json:"tarball,omitempty"`
-	Gate    workload.UpgradeGate `json:"gate"`
+	Tarball string                  `json:"tarball,omitempty"`
+	Gate    upgradeplan.UpgradeGate `json:"gate"`
 	// Socket is the path of the daemon's socket.
 	Socket string `json:"socket"`
 

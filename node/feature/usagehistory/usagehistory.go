@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/usage"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/metrics"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -45,14 +46,14 @@ func (q HistoryQuery) check() error {
 }
 
 // OfNode returns the usage history of one node.
-var OfNode = op.Op[HistoryQuery, workload.UsageHistory]{
+var OfNode = op.Op[HistoryQuery, metrics.UsageHistory]{
 	ID: "getNodeUsage", Route: "GET /api/v1/nodes/{name}/usage", Summary: "show a node's usage history",
 	Needs: auth.NodesRead, Flags: op.NoWait, Check: HistoryQuery.check,
 }
 
 // OfApp returns one history for each service of an app, with the sums over its instances: cpu_percent, in percent of
 // one core, and memory_used, in MiB. Name is the service's name, and Node is empty.
-var OfApp = op.Op[HistoryQuery, []workload.UsageHistory]{
+var OfApp = op.Op[HistoryQuery, []metrics.UsageHistory]{
 	ID: "getAppUsage", Route: "GET /api/v1/apps/{name}/usage", Summary: "show the usage history of an app's services",
 	Needs: auth.AppsRead,
 	On:    func(q HistoryQuery) auth.Resource { return auth.OfApp(q.Name) },
@@ -61,7 +62,7 @@ var OfApp = op.Op[HistoryQuery, []workload.UsageHistory]{
 }
 
 // OfNodeServices is like OfApp for the instances on one node. Name is APP/SERVICE.
-var OfNodeServices = op.Op[HistoryQuery, []workload.UsageHistory]{
+var OfNodeServices = op.Op[HistoryQuery, []metrics.UsageHistory]{
 	ID:      "getNodeServiceUsage",
 	Route:   "GET /api/v1/nodes/{name}/usage/services",
 	Summary: "show a node's usage history by service",
@@ -70,19 +71,19 @@ var OfNodeServices = op.Op[HistoryQuery, []workload.UsageHistory]{
 
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
-	since := func(key string, last time.Duration) workload.UsageHistory {
+	since := func(key string, last time.Duration) metrics.UsageHistory {
 		return h.Usage().Since(key, last, time.Since(h.Usage().Began), h.Now().UTC())
 	}
-	ofNode := func(_ context.Context, _ auth.Principal, q HistoryQuery) (workload.UsageHistory, error) {
+	ofNode := func(_ context.Context, _ auth.Principal, q HistoryQuery) (metrics.UsageHistory, error) {
 		n, err := h.Cluster.Node(q.Name)
 		out := since(n.ID, q.Last)
 		out.Name = n.Name
 		return out, err
 	}
 	op.Handle(h.Router, OfNode, ofNode)
-	ofApp := func(_ context.Context, _ auth.Principal, q HistoryQuery) ([]workload.UsageHistory, error) {
+	ofApp := func(_ context.Context, _ auth.Principal, q HistoryQuery) ([]metrics.UsageHistory, error) {
 		app, err := h.Cluster.App(q.Name)
-		out := []workload.UsageHistory{}
+		out := []metrics.UsageHistory{}
 		for _, s := range app.Services {
 			one := since(app.Name+"/"+s.Name, q.Last)
 			one.Node = ""
@@ -92,9 +93,9 @@ func Serve(h *feature.Host) {
 		return out, err
 	}
 	op.Handle(h.Router, OfApp, ofApp)
-	ofNodeServices := func(_ context.Context, p auth.Principal, q HistoryQuery) ([]workload.UsageHistory, error) {
+	ofNodeServices := func(_ context.Context, p auth.Principal, q HistoryQuery) ([]metrics.UsageHistory, error) {
 		n, err := h.Cluster.Node(q.Name)
-		out := []workload.UsageHistory{}
+		out := []metrics.UsageHistory{}
 		for _, service := range h.Usage().Services(n.ID) {
 			if app, _, _ := strings.Cut(service, "/"); p.Sees(app) {
 				one := since(usage.Share(service, n.ID), q.Last)

@@ -24,6 +24,7 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -33,8 +34,8 @@ type bundles struct {
 	key clusterbackup.Key
 }
 
-func (b bundles) List(context.Context) (workload.Backups, error) {
-	return workload.Backups{Fingerprint: b.key.Fingerprint, Key: &workload.RecoveryKey{Recipient: b.key.Recipient()}}, nil
+func (b bundles) List(context.Context) (backuprecord.Backups, error) {
+	return backuprecord.Backups{Fingerprint: b.key.Fingerprint, Key: &backuprecord.RecoveryKey{Recipient: b.key.Recipient()}}, nil
 }
 
 func (b bundles) Prepare(context.Context) (api.Bundle, error) { return b, nil }

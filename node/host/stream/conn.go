@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // Conn is one end of a stream. Only one goroutine may call Next; the other methods are safe for concurrent use.
 type Conn struct {
-	wire workload.Wire
+	wire streamproto.Wire
 	in   *inbox
 	// owed is the credit not yet returned to the peer. last is the cost of the piece that Next returned last.
 	owed, last int
@@ -26,7 +26,7 @@ type Conn struct {
 }
 
 // NewConn returns one end of a stream over w. The caller must close it.
-func NewConn(w workload.Wire) *Conn {
+func NewConn(w streamproto.Wire) *Conn {
 	c := &Conn{wire: w, credits: Window, changed: make(chan struct{})}
 	c.in = newInbox(w, c.grant)
 	return c
@@ -42,14 +42,14 @@ func (c *Conn) grant(n uint32) {
 
 // Next returns the next piece other than a credit, and marks the previous piece as consumed. It returns io.EOF after a
 // PieceEnd or when the peer has closed the stream.
-func (c *Conn) Next() (workload.Piece, error) {
+func (c *Conn) Next() (streamproto.Piece, error) {
 	c.owed += c.last
 	c.last = 0
 	if c.owed >= Window/4 {
 		c.in.allow(uint32(c.owed))
-		if err := c.send(workload.Piece{Kind: workload.PieceCredit, Credit: uint32(c.owed)}); err != nil {
+		if err := c.send(streamproto.Piece{Kind: streamproto.PieceCredit, Credit: uint32(c.owed)}); err != nil {
 			if _, complete := c.Ending(); !complete { // otherwise all remaining pieces are queued
-				return workload.Piece{}, c.reason(err)
+				return streamproto.Piece{}, c.reason(err)
 			}
 		}
 		c.owed = 0
@@ -70,7 +70,7 @@ func (c *Conn) reason(err error) error {
 }
 
 // Ending returns the peer's last piece, or false if it has not arrived. Earlier pieces may still be unread.
-func (c *Conn) Ending() (workload.StreamEnd, bool) {
+func (c *Conn) Ending() (streamproto.StreamEnd, bool) {
 	c.in.mu.Lock()
 	defer c.in.mu.Unlock()
 	return c.in.end, c.in.complete
@@ -79,14 +79,14 @@ func (c *Conn) Ending() (workload.StreamEnd, bool) {
 // Done returns a channel that is closed when the peer has stopped sending.
 func (c *Conn) Done() <-chan struct{} { return c.in.ended }
 
-func (c *Conn) send(p workload.Piece) error {
+func (c *Conn) send(p streamproto.Piece) error {
 	c.sending.Lock()
 	defer c.sending.Unlock()
 	return c.wire.Send(p)
 }
 
 // put waits for enough credit and sends a piece.
-func (c *Conn) put(p workload.Piece) error {
+func (c *Conn) put(p streamproto.Piece) error {
 	for n := cost(p); ; {
 		c.mu.Lock()
 		changed := c.changed
@@ -107,10 +107,10 @@ func (c *Conn) put(p workload.Piece) error {
 }
 
 // Write sends data as pieces of the given kind. It blocks while the peer's window is full.
-func (c *Conn) Write(kind workload.PieceKind, data []byte) error {
+func (c *Conn) Write(kind streamproto.PieceKind, data []byte) error {
 	for len(data) > 0 {
-		n := min(len(data), workload.MaxPiece)
-		if err := c.put(workload.Piece{Kind: kind, Data: data[:n]}); err != nil {
+		n := min(len(data), streamproto.MaxPiece)
+		if err := c.put(streamproto.Piece{Kind: kind, Data: data[:n]}); err != nil {
 			return err
 		}
 		data = data[n:]
@@ -119,11 +119,11 @@ func (c *Conn) Write(kind workload.PieceKind, data []byte) error {
 }
 
 // Writer returns an io.Writer that sends pieces of the given kind.
-func (c *Conn) Writer(kind workload.PieceKind) io.Writer { return writer{c: c, kind: kind} }
+func (c *Conn) Writer(kind streamproto.PieceKind) io.Writer { return writer{c: c, kind: kind} }
 
 type writer struct {
 	c    *Conn
-	kind workload.PieceKind
+	kind streamproto.PieceKind
 }
 
 func (w writer) Write(b []byte) (int, error) {
@@ -135,16 +135,16 @@ func (w writer) Write(b []byte) (int, error) {
 }
 
 // CloseStdin signals the end of standard input.
-func (c *Conn) CloseStdin() error { return c.put(workload.Piece{Kind: workload.PieceClosed}) }
+func (c *Conn) CloseStdin() error { return c.put(streamproto.Piece{Kind: streamproto.PieceClosed}) }
 
 // Resize sends the terminal size.
 func (c *Conn) Resize(rows, cols uint16) error {
-	return c.put(workload.Piece{Kind: workload.PieceResize, Rows: rows, Cols: cols})
+	return c.put(streamproto.Piece{Kind: streamproto.PieceResize, Rows: rows, Cols: cols})
 }
 
 // End sends the last piece.
-func (c *Conn) End(e workload.StreamEnd) error {
-	return c.send(workload.Piece{Kind: workload.PieceEnd, End: e})
+func (c *Conn) End(e streamproto.StreamEnd) error {
+	return c.send(streamproto.Piece{Kind: streamproto.PieceEnd, End: e})
 }
 
 // Close closes both ends of the stream.
@@ -164,9 +164,9 @@ const (
 var ErrOverrun = errors.New("stream peer exceeded the flow control window")
 
 // cost returns how much of the window a piece uses. Credit and end pieces are free.
-func cost(p workload.Piece) int {
+func cost(p streamproto.Piece) int {
 	switch p.Kind {
-	case workload.PieceCredit, workload.PieceEnd:
+	case streamproto.PieceCredit, streamproto.PieceEnd:
 		return 0
 	}
 	return len(p.Data) + pieceCost
@@ -174,22 +174,22 @@ func cost(p workload.Piece) int {
 
 // inbox reads pieces from a wire as soon as they arrive and queues them.
 type inbox struct {
-	wire workload.Wire
+	wire streamproto.Wire
 	// credit is called with the peer's credits. If it is nil, credits are queued like other pieces.
 	credit func(uint32)
 	wake   chan struct{} // capacity 1
 	ended  chan struct{}
 
 	mu    sync.Mutex
-	queue []workload.Piece
+	queue []streamproto.Piece
 	room  int
 	err   error
 	// complete means that end has arrived.
-	end      workload.StreamEnd
+	end      streamproto.StreamEnd
 	complete bool
 }
 
-func newInbox(w workload.Wire, credit func(uint32)) *inbox {
+func newInbox(w streamproto.Wire, credit func(uint32)) *inbox {
 	b := &inbox{wire: w, credit: credit, wake: make(chan struct{}, 1), ended: make(chan struct{}), room: Window}
 	go b.run() // exits when the wire is closed
 	return b
@@ -199,7 +199,7 @@ func (b *inbox) run() {
 	defer close(b.ended)
 	for {
 		p, err := b.wire.Receive()
-		if err == nil && p.Kind == workload.PieceCredit && b.credit != nil {
+		if err == nil && p.Kind == streamproto.PieceCredit && b.credit != nil {
 			b.credit(p.Credit)
 			continue
 		}
@@ -221,18 +221,18 @@ func (b *inbox) run() {
 }
 
 // put queues a piece. It returns io.EOF after queuing the last piece.
-func (b *inbox) put(p workload.Piece) error {
+func (b *inbox) put(p streamproto.Piece) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.room -= cost(p); b.room < 0 || len(p.Data) > workload.MaxPiece {
+	if b.room -= cost(p); b.room < 0 || len(p.Data) > streamproto.MaxPiece {
 		return ErrOverrun
 	}
-	if n := len(b.queue); n > 0 && p.Kind == workload.PieceCredit && b.queue[n-1].Kind == p.Kind {
+	if n := len(b.queue); n > 0 && p.Kind == streamproto.PieceCredit && b.queue[n-1].Kind == p.Kind {
 		b.queue[n-1].Credit += p.Credit
 		return nil
 	}
 	b.queue = append(b.queue, p)
-	if p.Kind == workload.PieceEnd {
+	if p.Kind == streamproto.PieceEnd {
 		b.end = p.End
 		b.complete = true
 		return io.EOF
@@ -248,7 +248,7 @@ func (b *inbox) allow(n uint32) {
 }
 
 // receive returns the next piece, or the wire's error once the queue is empty.
-func (b *inbox) receive() (workload.Piece, error) {
+func (b *inbox) receive() (streamproto.Piece, error) {
 	for {
 		b.mu.Lock()
 		if len(b.queue) > 0 {
@@ -260,7 +260,7 @@ func (b *inbox) receive() (workload.Piece, error) {
 		err := b.err
 		b.mu.Unlock()
 		if err != nil {
-			return workload.Piece{}, err
+			return streamproto.Piece{}, err
 		}
 		<-b.wake
 	}
@@ -268,25 +268,25 @@ func (b *inbox) receive() (workload.Piece, error) {
 
 // Bounded wraps w for use by a relay. It reads incoming pieces eagerly and ends the stream if the sender exceeds its
 // window. The caller must close the result.
-func Bounded(w workload.Wire) workload.Wire { return &bounded{newInbox(w, nil)} }
+func Bounded(w streamproto.Wire) streamproto.Wire { return &bounded{newInbox(w, nil)} }
 
 type bounded struct{ in *inbox }
 
-func (b *bounded) Send(p workload.Piece) error {
-	if p.Kind == workload.PieceCredit {
+func (b *bounded) Send(p streamproto.Piece) error {
+	if p.Kind == streamproto.PieceCredit {
 		b.in.allow(p.Credit)
 	}
 	return b.in.wire.Send(p)
 }
 
-func (b *bounded) Receive() (workload.Piece, error) { return b.in.receive() }
+func (b *bounded) Receive() (streamproto.Piece, error) { return b.in.receive() }
 
 func (b *bounded) Close() error { return b.in.wire.Close() }
 
 // Relay forwards pieces between a node and a client until the node sends its last piece or either side fails, then
 // closes both wires. If the node's side ends without a last piece and fault is not nil, the client receives the
 // StreamEnd that fault returns.
-func Relay(node, asker workload.Wire, fault func(error) workload.StreamEnd) error {
+func Relay(node, asker streamproto.Wire, fault func(error) streamproto.StreamEnd) error {
 	n := Bounded(node)
 	asked := make(chan struct{})
 	go func() {
@@ -302,7 +302,7 @@ func Relay(node, asker workload.Wire, fault func(error) workload.StreamEnd) erro
 	from, to := pass(n, asker)
 	if from != nil && fault != nil {
 		// The client may have disconnected too.
-		_ = asker.Send(workload.Piece{Kind: workload.PieceEnd, End: fault(from)})
+		_ = asker.Send(streamproto.Piece{Kind: streamproto.PieceEnd, End: fault(from)})
 	}
 	_ = n.Close()
 	if to == nil {
@@ -317,7 +317,7 @@ func Relay(node, asker workload.Wire, fault func(error) workload.StreamEnd) erro
 }
 
 // pass forwards pieces until either side fails. Both errors are nil if it forwarded the last piece.
-func pass(from, to workload.Wire) (fromErr, toErr error) {
+func pass(from, to streamproto.Wire) (fromErr, toErr error) {
 	for {
 		p, err := from.Receive()
 		if err != nil {
@@ -326,7 +326,7 @@ func pass(from, to workload.Wire) (fromErr, toErr error) {
 		if err := to.Send(p); err != nil {
 			return nil, err
 		}
-		if p.Kind == workload.PieceEnd {
+		if p.Kind == streamproto.PieceEnd {
 			return nil, nil
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"io"
 	"sync"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // Protocol is the name of the frame protocol in an HTTP Upgrade header.
@@ -23,8 +23,8 @@ var errFrame = errors.New("invalid " + Protocol + " frame")
 // Frames returns a wire over a byte stream. Each frame has one byte for the kind, four for the length (big-endian), and
 // a payload. The payload is raw data, rows and columns (two bytes each), a credit (four bytes), or the StreamEnd as
 // JSON. Frames reads from r, which may hold bytes already buffered from c.
-func Frames(c io.ReadWriteCloser, r io.Reader) workload.Wire {
-	return &frames{c: c, r: bufio.NewReaderSize(r, workload.MaxPiece), close: sync.OnceValue(c.Close)}
+func Frames(c io.ReadWriteCloser, r io.Reader) streamproto.Wire {
+	return &frames{c: c, r: bufio.NewReaderSize(r, streamproto.MaxPiece), close: sync.OnceValue(c.Close)}
 }
 
 type frames struct {
@@ -33,7 +33,7 @@ type frames struct {
 	close func() error
 }
 
-func (f *frames) Send(p workload.Piece) error {
+func (f *frames) Send(p streamproto.Piece) error {
 	b, err := encode(p)
 	if err != nil {
 		return err
@@ -42,20 +42,20 @@ func (f *frames) Send(p workload.Piece) error {
 	return err
 }
 
-func (f *frames) Receive() (workload.Piece, error) { return decode(f.r) }
+func (f *frames) Receive() (streamproto.Piece, error) { return decode(f.r) }
 
 func (f *frames) Close() error { return f.close() }
 
-func encode(p workload.Piece) ([]byte, error) {
+func encode(p streamproto.Piece) ([]byte, error) {
 	b := make([]byte, headSize, headSize+len(p.Data)+8)
 	b[0] = byte(p.Kind)
 	switch p.Kind {
-	case workload.PieceResize:
+	case streamproto.PieceResize:
 		b = binary.BigEndian.AppendUint16(b, p.Rows)
 		b = binary.BigEndian.AppendUint16(b, p.Cols)
-	case workload.PieceCredit:
+	case streamproto.PieceCredit:
 		b = binary.BigEndian.AppendUint32(b, p.Credit)
-	case workload.PieceEnd:
+	case streamproto.PieceEnd:
 		end, err := json.Marshal(p.End)
 		if err != nil {
 			return nil, err
@@ -64,21 +64,21 @@ func encode(p workload.Piece) ([]byte, error) {
 	default:
 		b = append(b, p.Data...)
 	}
-	if len(b) > headSize+workload.MaxPiece {
+	if len(b) > headSize+streamproto.MaxPiece {
 		return nil, fmt.Errorf("%w: too large (%d bytes)", errFrame, len(b))
 	}
 	binary.BigEndian.PutUint32(b[1:], uint32(len(b)-headSize))
 	return b, nil
 }
 
-func decode(r io.Reader) (p workload.Piece, err error) {
+func decode(r io.Reader) (p streamproto.Piece, err error) {
 	var head [headSize]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return p, err
 	}
-	p.Kind = workload.PieceKind(head[0])
+	p.Kind = streamproto.PieceKind(head[0])
 	size := binary.BigEndian.Uint32(head[1:])
-	if size > workload.MaxPiece {
+	if size > streamproto.MaxPiece {
 		return p, fmt.Errorf("%w: too large (%d bytes)", errFrame, size)
 	}
 	b := make([]byte, size)
@@ -86,23 +86,23 @@ func decode(r io.Reader) (p workload.Piece, err error) {
 		return p, io.ErrUnexpectedEOF
 	}
 	switch p.Kind {
-	case workload.PieceStdin, workload.PieceStdout, workload.PieceStderr:
+	case streamproto.PieceStdin, streamproto.PieceStdout, streamproto.PieceStderr:
 		p.Data = b
 		return p, nil
-	case workload.PieceClosed:
+	case streamproto.PieceClosed:
 		return p, nil
-	case workload.PieceResize:
+	case streamproto.PieceResize:
 		if len(b) == 4 {
 			p.Rows = binary.BigEndian.Uint16(b)
 			p.Cols = binary.BigEndian.Uint16(b[2:])
 			return p, nil
 		}
-	case workload.PieceCredit:
+	case streamproto.PieceCredit:
 		if len(b) == 4 {
 			p.Credit = binary.BigEndian.Uint32(b)
 			return p, nil
 		}
-	case workload.PieceEnd:
+	case streamproto.PieceEnd:
 		if json.Unmarshal(b, &p.End) == nil {
 			return p, nil
 		}
@@ -111,22 +111,22 @@ func decode(r io.Reader) (p workload.Piece, err error) {
 }
 
 // Pipe returns the two ends of an in-process wire.
-func Pipe() (a, b workload.Wire) {
-	there := make(chan workload.Piece)
-	back := make(chan workload.Piece)
+func Pipe() (a, b streamproto.Wire) {
+	there := make(chan streamproto.Piece)
+	back := make(chan streamproto.Piece)
 	over := make(chan struct{})
 	end := sync.OnceFunc(func() { close(over) })
 	return &pipe{out: there, in: back, over: over, end: end}, &pipe{out: back, in: there, over: over, end: end}
 }
 
 type pipe struct {
-	out  chan<- workload.Piece
-	in   <-chan workload.Piece
+	out  chan<- streamproto.Piece
+	in   <-chan streamproto.Piece
 	over chan struct{}
 	end  func()
 }
 
-func (p *pipe) Send(x workload.Piece) error {
+func (p *pipe) Send(x streamproto.Piece) error {
 	select {
 	case p.out <- x:
 		return nil
@@ -135,12 +135,12 @@ func (p *pipe) Send(x workload.Piece) error {
 	}
 }
 
-func (p *pipe) Receive() (workload.Piece, error) {
+func (p *pipe) Receive() (streamproto.Piece, error) {
 	select {
 	case x := <-p.in:
 		return x, nil
 	case <-p.over:
-		return workload.Piece{}, io.EOF
+		return streamproto.Piece{}, io.EOF
 	}
 }
 

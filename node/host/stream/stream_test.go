@@ -12,7 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"piccolo.io/piccolo/node/host/stream"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -20,7 +20,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 const waitTimeout = 30 * time.Second
 
 // wires are both ends of each kind of wire.
-func wires(t *testing.T) map[string][2]workload.Wire {
+func wires(t *testing.T) map[string][2]streamproto.Wire {
 	t.Helper()
 	a, b := stream.Pipe()
 	x, y := net.Pipe()
@@ -32,7 +32,7 @@ func wires(t *testing.T) map[string][2]workload.Wire {
 		_ = near.Close()
 		<-relay
 	})
-	return map[string][2]workload.Wire{
+	return map[string][2]streamproto.Wire{
 		"pipe": {a, b}, "frames": {stream.Frames(x, x), stream.Frames(y, y)}, "relay": {near, node},
 	}
 }
@@ -49,22 +49,22 @@ func TestStreamCarriesMoreThanItsWindow(t *testing.T) {
 					return
 				}
 				switch p.Kind {
-				case workload.PieceStdin:
-					if node.Write(workload.PieceStdout, p.Data) != nil {
+				case streamproto.PieceStdin:
+					if node.Write(streamproto.PieceStdout, p.Data) != nil {
 						return
 					}
-				case workload.PieceResize:
+				case streamproto.PieceResize:
 					if p.Rows != 24 || p.Cols != 80 {
 						t.Errorf("%s: resized to %+v", name, p)
 					}
-				case workload.PieceClosed:
-					_ = node.End(workload.StreamEnd{ExitCode: 7})
+				case streamproto.PieceClosed:
+					_ = node.End(streamproto.StreamEnd{ExitCode: 7})
 				}
 			}
 		}()
 		go func() {
 			_ = asker.Resize(24, 80)
-			_, _ = io.Copy(asker.Writer(workload.PieceStdin), bytes.NewReader(want))
+			_, _ = io.Copy(asker.Writer(streamproto.PieceStdin), bytes.NewReader(want))
 			_ = asker.CloseStdin()
 		}()
 		var got bytes.Buffer
@@ -74,7 +74,7 @@ func TestStreamCarriesMoreThanItsWindow(t *testing.T) {
 				t.Fatalf("%s: after %d bytes: %v", name, got.Len(), err)
 			}
 			got.Write(p.Data)
-			if p.Kind == workload.PieceEnd {
+			if p.Kind == streamproto.PieceEnd {
 				if p.End.ExitCode != 7 {
 					t.Errorf("%s: ended with %+v", name, p.End)
 				}
@@ -98,7 +98,7 @@ func TestBufferingIsLimitedToOneWindow(t *testing.T) {
 		written, ended := make(chan int, 1000), make(chan error, 1)
 		go func() {
 			for {
-				if err := node.Write(workload.PieceStdout, make([]byte, 1000)); err != nil {
+				if err := node.Write(streamproto.PieceStdout, make([]byte, 1000)); err != nil {
 					ended <- err
 					return
 				}
@@ -129,14 +129,14 @@ func TestBufferingIsLimitedToOneWindow(t *testing.T) {
 
 // TestOverrunClosesStream: both the receiver and a relay cut off a sender that exceeds its credit.
 func TestOverrunClosesStream(t *testing.T) {
-	for name, make1 := range map[string]func(workload.Wire) workload.Wire{
-		"an end": func(w workload.Wire) workload.Wire { return connWire{stream.NewConn(w)} },
+	for name, make1 := range map[string]func(streamproto.Wire) streamproto.Wire{
+		"an end": func(w streamproto.Wire) streamproto.Wire { return connWire{stream.NewConn(w)} },
 		"a hop":  stream.Bounded,
 	} {
 		mine, theirs := stream.Pipe()
 		w := make1(mine)
 		sent := 0
-		for piece := (workload.Piece{Kind: workload.PieceStdout, Data: make([]byte, 1000)}); theirs.Send(piece) == nil; sent += 1000 {
+		for piece := (streamproto.Piece{Kind: streamproto.PieceStdout, Data: make([]byte, 1000)}); theirs.Send(piece) == nil; sent += 1000 {
 			if sent > 2*stream.Window {
 				t.Fatalf("%s: %d bytes were taken", name, sent)
 			}
@@ -151,8 +151,8 @@ func TestOverrunClosesStream(t *testing.T) {
 
 type connWire struct{ *stream.Conn }
 
-func (c connWire) Receive() (workload.Piece, error) { return c.Next() }
-func (c connWire) Send(workload.Piece) error        { return nil }
+func (c connWire) Receive() (streamproto.Piece, error) { return c.Next() }
+func (c connWire) Send(streamproto.Piece) error        { return nil }
 
 // TestRelayReportsALostNode with a last piece.
 func TestRelayReportsALostNode(t *testing.T) {
@@ -160,14 +160,14 @@ func TestRelayReportsALostNode(t *testing.T) {
 	node, far := stream.Pipe()
 	ended := make(chan error, 1)
 	go func() {
-		ended <- stream.Relay(far, relayed, func(err error) workload.StreamEnd {
-			return workload.StreamEnd{Fault: workload.FaultUnavailable, Message: err.Error()}
+		ended <- stream.Relay(far, relayed, func(err error) streamproto.StreamEnd {
+			return streamproto.StreamEnd{Fault: streamproto.FaultUnavailable, Message: err.Error()}
 		})
 	}()
 	_ = node.Close()
 	c := stream.NewConn(near)
 	p, err := c.Next()
-	if err != nil || p.Kind != workload.PieceEnd || p.End.Fault != workload.FaultUnavailable {
+	if err != nil || p.Kind != streamproto.PieceEnd || p.End.Fault != streamproto.FaultUnavailable {
 		t.Errorf("Next = %+v, %v, want an end with FaultUnavailable", p, err)
 	}
 	_ = c.Close()
@@ -195,11 +195,11 @@ func FuzzFrames(f *testing.F) {
 			if err != nil {
 				return
 			}
-			if len(p.Data) > workload.MaxPiece {
+			if len(p.Data) > streamproto.MaxPiece {
 				t.Fatalf("a piece of %d bytes", len(p.Data))
 			}
 			if err := again.Send(p); err != nil {
-				if p.Kind == workload.PieceEnd {
+				if p.Kind == streamproto.PieceEnd {
 					return // its JSON may have grown
 				}
 				t.Fatal(err)

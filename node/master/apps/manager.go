@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/node/workload/placement"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -77,7 +78,7 @@ type Options struct {
 	// AlertsUse reports whether a notification channel uses a secret. It may be nil.
 	AlertsUse func(secret string) bool
 	// Upgrade returns the upgrade order for a node's plan. It may be nil.
-	Upgrade func(topology.Node) *workload.UpgradeOrder
+	Upgrade func(topology.Node) *upgradeplan.UpgradeOrder
 	// OnApps is called when the desired state of apps changes, and OnImages when the cluster's images change. They must
 	// not block.
 	OnApps, OnImages func()

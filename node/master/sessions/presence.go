@@ -7,6 +7,7 @@ import (
 
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // Peers is a client for the other masters.
@@ -15,7 +16,7 @@ type Peers interface {
 	Inquire(ctx context.Context, master string, q workload.Inquiry) (*workload.StatsAnswer, error)
 	// RelayStream opens a stream to a node through the master that it is attached
 	// to.
-	RelayStream(ctx context.Context, master, node string, r workload.StreamRequest) (workload.Wire, error)
+	RelayStream(ctx context.Context, master, node string, r streamproto.StreamRequest) (streamproto.Wire, error)
 }
 
 // presenceTable tracks which nodes are attached to other masters. Masters exchange this information and keep it only in

@@ -9,6 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -17,8 +18,8 @@ const (
 	openTimeout = 8 * time.Second
 	// These limit the open streams per session, per peer master and in total, including relayed streams. A connection
 	// carries at most 128 concurrent calls, and some must remain free for heartbeats and for calls between masters.
-	maxNodeStreams = workload.MaxNodeStreams
-	maxPeerStreams = workload.MaxNodeStreams
+	maxNodeStreams = streamproto.MaxNodeStreams
+	maxPeerStreams = streamproto.MaxNodeStreams
 	maxStreams     = 128
 )
 
@@ -61,7 +62,7 @@ func (s *streams) through(master string) (leave func(), err error) {
 
 // Open opens a stream to a node that is attached to any master. The stream ends when it is closed or the node's session
 // ends.
-func (s *Sessions) Open(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
+func (s *Sessions) Open(ctx context.Context, node string, r streamproto.StreamRequest) (streamproto.Wire, error) {
 	leave, err := s.streams.enter()
 	if err != nil {
 		return nil, err
@@ -74,7 +75,7 @@ func (s *Sessions) Open(ctx context.Context, node string, r workload.StreamReque
 	return &leased{Wire: w, leave: leave}, nil
 }
 
-func (s *Sessions) openSomewhere(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
+func (s *Sessions) openSomewhere(ctx context.Context, node string, r streamproto.StreamRequest) (streamproto.Wire, error) {
 	if open := s.Get(node); open != nil {
 		return open.openStream(ctx, s.counter.Add(1), r)
 	}
@@ -111,18 +112,18 @@ func (notAttached) Is(target error) bool {
 type pendingStreams struct {
 	mu sync.Mutex
 	// waiting holds the requested streams and live the open ones, by stream ID.
-	waiting map[uint64]chan workload.Wire
-	live    map[uint64]workload.Wire
+	waiting map[uint64]chan streamproto.Wire
+	live    map[uint64]streamproto.Wire
 	over    bool
 }
 
 // openStream requests a stream from the node and waits until the node opens it.
-func (s *Session) openStream(ctx context.Context, id uint64, r workload.StreamRequest) (workload.Wire, error) {
+func (s *Session) openStream(ctx context.Context, id uint64, r streamproto.StreamRequest) (streamproto.Wire, error) {
 	handed, err := s.opens.expect(id)
 	if err != nil {
 		return nil, err
 	}
-	if !s.Post(workload.Notice{Open: &workload.Open{ID: id, Request: r}}) {
+	if !s.Post(workload.Notice{Open: &streamproto.Open{ID: id, Request: r}}) {
 		s.opens.forget(id)
 		return nil, fmt.Errorf("%w: too many pending requests to the node: the limit is %d",
 			topology.ErrTooOften, maxQueries)
@@ -145,7 +146,7 @@ func (s *Session) openStream(ctx context.Context, id uint64, r workload.StreamRe
 }
 
 // expect reserves a slot for a stream. The returned channel is closed if the session ends.
-func (o *pendingStreams) expect(id uint64) (<-chan workload.Wire, error) {
+func (o *pendingStreams) expect(id uint64) (<-chan streamproto.Wire, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch {
@@ -155,17 +156,17 @@ func (o *pendingStreams) expect(id uint64) (<-chan workload.Wire, error) {
 		return nil, fmt.Errorf("%w: too many open streams to the node: the limit is %d",
 			topology.ErrTooOften, maxNodeStreams)
 	case o.waiting == nil:
-		o.waiting = map[uint64]chan workload.Wire{}
-		o.live = map[uint64]workload.Wire{}
+		o.waiting = map[uint64]chan streamproto.Wire{}
+		o.live = map[uint64]streamproto.Wire{}
 	}
-	handed := make(chan workload.Wire, 1)
+	handed := make(chan streamproto.Wire, 1)
 	o.waiting[id] = handed
 	return handed, nil
 }
 
 // Accept passes a stream that the node has opened to the caller that requested it. It returns false if no caller is
 // waiting.
-func (s *Session) Accept(id uint64, w workload.Wire) bool {
+func (s *Session) Accept(id uint64, w streamproto.Wire) bool {
 	o := &s.opens
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -210,7 +211,7 @@ func (o *pendingStreams) end() {
 
 // leased is a wire that releases its slot when it is closed.
 type leased struct {
-	workload.Wire
+	streamproto.Wire
 	leave func()
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -17,7 +18,7 @@ func TestUnopenedStreamTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)
 		began := time.Now()
-		if _, err := s.openStream(t.Context(), 1, workload.StreamRequest{}); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != openTimeout {
+		if _, err := s.openStream(t.Context(), 1, streamproto.StreamRequest{}); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != openTimeout {
 			t.Errorf("openStream = %v after %s, want a timeout after %s", err, time.Since(began), openTimeout)
 		}
 		if n := s.drain(); len(n) != 1 || n[0].Open == nil || n[0].Open.ID != 1 {
@@ -29,7 +30,7 @@ func TestUnopenedStreamTimesOut(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if _, err := s.openStream(ctx, 2, workload.StreamRequest{}); !errors.Is(err, context.Canceled) {
+		if _, err := s.openStream(ctx, 2, streamproto.StreamRequest{}); !errors.Is(err, context.Canceled) {
 			t.Errorf("given up: %v", err)
 		}
 		if len(s.opens.waiting)+len(s.opens.live) > 0 {
@@ -42,7 +43,7 @@ func TestUnopenedStreamTimesOut(t *testing.T) {
 func TestStreamsAreBoundedAndCloseWithTheirSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)
-		var open []workload.Wire
+		var open []streamproto.Wire
 		for id := range uint64(maxNodeStreams) {
 			near, far := stream.Pipe()
 			go func() {
@@ -50,14 +51,14 @@ func TestStreamsAreBoundedAndCloseWithTheirSession(t *testing.T) {
 				for !s.Accept(id, near) {
 				}
 			}()
-			w, err := s.openStream(t.Context(), id, workload.StreamRequest{})
+			w, err := s.openStream(t.Context(), id, streamproto.StreamRequest{})
 			if err != nil {
 				t.Fatal(err)
 			}
 			s.drain()
 			open = append(open, w, far)
 		}
-		if _, err := s.openStream(t.Context(), 100, workload.StreamRequest{}); !errors.Is(err, topology.ErrTooOften) {
+		if _, err := s.openStream(t.Context(), 100, streamproto.StreamRequest{}); !errors.Is(err, topology.ErrTooOften) {
 			t.Errorf("one more: %v", err)
 		}
 		_ = open[0].Close()
@@ -67,7 +68,7 @@ func TestStreamsAreBoundedAndCloseWithTheirSession(t *testing.T) {
 		s.opens.forget(101)
 		ended := make(chan error, 1)
 		go func() {
-			_, err := s.openStream(t.Context(), 102, workload.StreamRequest{})
+			_, err := s.openStream(t.Context(), 102, streamproto.StreamRequest{})
 			ended <- err
 		}()
 		synctest.Wait()
@@ -80,7 +81,7 @@ func TestStreamsAreBoundedAndCloseWithTheirSession(t *testing.T) {
 				t.Error("a stream stays open without its session")
 			}
 		}
-		if _, err := s.openStream(t.Context(), 103, workload.StreamRequest{}); !errors.Is(err, ErrNotAttached) {
+		if _, err := s.openStream(t.Context(), 103, streamproto.StreamRequest{}); !errors.Is(err, ErrNotAttached) {
 			t.Errorf("afterwards: %v", err)
 		}
 	})

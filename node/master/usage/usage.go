@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/metrics"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -55,7 +55,7 @@ func (h *History) subject(key string) *subject {
 		return s
 	}
 	s := &subject{figures: map[string][]ring{}}
-	all := workload.UsageFigures()
+	all := metrics.UsageFigures()
 	rings := []ring{
 		{step: 10 * time.Second, most: 360},
 		{step: time.Minute, most: 1440},
@@ -120,7 +120,7 @@ func (h *History) Record(id string, u topology.Usage, at time.Duration) {
 	}
 	n.usage = u
 	n.at = at
-	for i, name := range workload.UsageFigures() {
+	for i, name := range metrics.UsageFigures() {
 		n.add(name, values[i], at)
 	}
 }
@@ -167,10 +167,10 @@ func known(v float32) bool { return !math.IsNaN(float64(v)) && !math.IsInf(float
 
 // Since returns the usage of a node or service over the last span, at the finest resolution that covers it. The result
 // starts no earlier than the first reading. now is the wall-clock time that corresponds to at.
-func (h *History) Since(key string, span, at time.Duration, now time.Time) workload.UsageHistory {
+func (h *History) Since(key string, span, at time.Duration, now time.Time) metrics.UsageHistory {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	out := workload.UsageHistory{Node: key, From: now, Figures: map[string][]*float32{}}
+	out := metrics.UsageHistory{Node: key, From: now, Figures: map[string][]*float32{}}
 	s := h.subjects[key]
 	if s == nil {
 		return out

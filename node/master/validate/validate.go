@@ -12,6 +12,8 @@ import (
 
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -119,7 +121,7 @@ func Heartbeat(h workload.Heartbeat) (workload.Heartbeat, error) {
 }
 
 // tidyHeld validates the description of the backup that a node holds.
-func tidyHeld(h *workload.Held) error {
+func tidyHeld(h *backuprecord.Held) error {
 	if h == nil {
 		return nil
 	}
@@ -165,9 +167,9 @@ func Report(r workload.Report) (workload.Report, error) {
 	}
 	tidyInstances(&r)
 	if u := r.Upgrade; u != nil {
-		r.Upgrade = &workload.UpgradeProgress{
+		r.Upgrade = &upgradeplan.UpgradeProgress{
 			ID:      tidy(u.ID, maxString),
-			State:   workload.StepState(tidy(string(u.State), maxString)),
+			State:   upgradeplan.StepState(tidy(string(u.State), maxString)),
 			Message: tidy(u.Message, maxMessage),
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/metrics"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -71,7 +72,7 @@ func (s *service) setting(key string, keys map[string]any) bool {
 		return s.must(text == "exclusive", `must be "exclusive"`, key) &&
 			s.must(len(s.out.Spec.Devices) > 0, "the service has no devices", key)
 	case "metrics":
-		endpoint, err := workload.ParseMetricsEndpoint(fmt.Sprint(value))
+		endpoint, err := metrics.ParseMetricsEndpoint(fmt.Sprint(value))
 		if err == nil {
 			s.out.Metrics = &endpoint
 		}

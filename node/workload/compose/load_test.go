@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/metrics"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -125,7 +126,7 @@ services:
   db: {image: a, x-piccolo: {metrics: "80/stats?text=1", logs: none}}
 `)
 	web, db := service(t, r, "web"), service(t, r, "db")
-	if web.Logs.String() != "loki http://h:3100" || web.Logs.Secret != "login" || *web.Metrics != (workload.MetricsEndpoint{Port: 9100, Path: "/metrics"}) ||
+	if web.Logs.String() != "loki http://h:3100" || web.Logs.Secret != "login" || *web.Metrics != (metrics.MetricsEndpoint{Port: 9100, Path: "/metrics"}) ||
 		db.Logs.To != "none" || db.Metrics.Path != "/stats?text=1" {
 		t.Errorf("web: %v, %v; db: %v, %v", web.Logs, web.Metrics, db.Logs, db.Metrics)
 	}

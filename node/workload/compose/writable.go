@@ -17,6 +17,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/node/workload/tree"
 )
 
@@ -44,7 +45,7 @@ func (w Writable) Write(out io.Writer, changed tree.Tree) error {
 		_, err := out.Write(w.Secret.Content)
 		return err
 	}
-	buffered := bufio.NewWriterSize(out, workload.MaxPiece)
+	buffered := bufio.NewWriterSize(out, streamproto.MaxPiece)
 	compressed, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the level is valid
 	err := w.files.writeSome(compressed, func(h *tar.Header) bool {
 		_, ok := changed[h.Name]

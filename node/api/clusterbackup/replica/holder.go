@@ -18,7 +18,7 @@ import (
 	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 )
 
 const (
@@ -62,7 +62,7 @@ type Holder struct {
 	asked chan struct{}
 
 	mu   sync.Mutex
-	have *workload.Held
+	have *backuprecord.Held
 }
 
 // New returns a Holder. An existing backup is not detected until Run is called.
@@ -77,7 +77,7 @@ func New(o Options) *Holder {
 func (h *Holder) Path() string { return filepath.Join(h.opts.Dir, heldFile) }
 
 // Holds returns the stored backup, or nil if there is none.
-func (h *Holder) Holds() *workload.Held {
+func (h *Holder) Holds() *backuprecord.Held {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.have
@@ -174,7 +174,7 @@ func (h *Holder) check(path string) (info clusterbackup.Info, err error) {
 func (h *Holder) keep(info clusterbackup.Info) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.have = &workload.Held{
+	h.have = &backuprecord.Held{
 		Revision:  info.Revision,
 		Epoch:     info.Epoch,
 		Time:      info.Time,

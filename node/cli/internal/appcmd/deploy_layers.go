@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/feature/images/archive"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // pushLayers pushes the large read-only directories as images, and lists their layers in their secrets.
@@ -58,7 +59,7 @@ func packLayers(
 	add := func(mediaType string, write func(io.Writer) error) (descriptor string, err error) {
 		sum := sha256.New()
 		file, err := imagecmd.SaveTo(dir, func(w io.Writer) error {
-			buffered := bufio.NewWriterSize(io.MultiWriter(w, sum), workload.MaxPiece)
+			buffered := bufio.NewWriterSize(io.MultiWriter(w, sum), streamproto.MaxPiece)
 			return cmp.Or(write(buffered), buffered.Flush(), ctx.Err())
 		})
 		info, missing := os.Stat(file)

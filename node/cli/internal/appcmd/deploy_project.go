@@ -25,6 +25,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/node/workload/placement"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -151,7 +152,7 @@ func sendImport(ctx context.Context, conn *client.HTTP, to placement.Move, i com
 	r, w := io.Pipe()
 	packed := make(chan error, 1)
 	go func() {
-		buffered := bufio.NewWriterSize(w, workload.MaxPiece)
+		buffered := bufio.NewWriterSize(w, streamproto.MaxPiece)
 		compressed, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the level is valid
 		err := i.Write(op.Counting(ctx, "copying "+i.Source+" to "+cmp.Or(to.ToName, to.To), i.Bytes, compressed))
 		if err == nil {

@@ -25,7 +25,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 )
 
 // BackupCommands returns the commands below `piccolo backup`.
@@ -247,7 +247,7 @@ func (a *Commands) fetchBackup(ctx context.Context, conn *client.HTTP, out io.Wr
 
 // adviseBackups prints warnings about the backups. alone means that the queried master has no quorum, so list may be
 // incomplete.
-func (a *Commands) adviseBackups(list workload.Backups, sub, alone bool) {
+func (a *Commands) adviseBackups(list backuprecord.Backups, sub, alone bool) {
 	if list.KeyFile != "" {
 		a.Notef("Warning: this node receives no backups while a recovery key is stored on it. "+
 			"Move %s off the node and keep it in two safe places.", display.Sanitize(list.KeyFile))
@@ -267,7 +267,7 @@ func (a *Commands) adviseBackups(list workload.Backups, sub, alone bool) {
 }
 
 // BackupTable lists the backups of volumes, then those of the cluster, and then the snapshots of the master's store.
-func (a *Commands) BackupTable(list workload.Backups, scheduled []volumebackup.Status) *kit.Grid {
+func (a *Commands) BackupTable(list backuprecord.Backups, scheduled []volumebackup.Status) *kit.Grid {
 	g := &kit.Grid{Session: a.Session, Head: []string{"TYPE", "NODE", "REVISION", "CREATED", "SIZE", "PATH"}}
 	addScheduled := func(kind string, ofCluster bool) {
 		for _, s := range scheduled {
@@ -299,7 +299,7 @@ func (a *Commands) BackupTable(list workload.Backups, scheduled []volumebackup.S
 
 // keyOutput is the output of `piccolo backup key -o json`.
 type keyOutput struct {
-	workload.RecoveryKey
+	backuprecord.RecoveryKey
 	File string `json:"file"`
 }
 

@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/adapter"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/upgrade"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -47,8 +47,8 @@ func gateFlags() (flags []ucli.Flag) {
 	return flags
 }
 
-func gateOf(c *ucli.Context) (workload.UpgradeGate, error) {
-	g := workload.UpgradeGate{
+func gateOf(c *ucli.Context) (upgradeplan.UpgradeGate, error) {
+	g := upgradeplan.UpgradeGate{
 		Watch:   topology.Duration(c.Duration("watch")),
 		Timeout: topology.Duration(c.Duration("timeout")),
 	}

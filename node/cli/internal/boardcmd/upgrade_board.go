@@ -20,7 +20,7 @@ import (
 	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -103,7 +103,7 @@ func (a *Commands) boardTrial(c *ucli.Context) (t upgrade.Trial, err error) {
 	if t.Gate, err = gateOf(c); err != nil {
 		return t, err
 	}
-	var order workload.UpgradeOrder
+	var order upgradeplan.UpgradeOrder
 	if c.Bool("back") {
 		last, err := thisBoard.Trial()
 		if order.Version = last.Previous.Version; err != nil || order.Version == "" {
@@ -135,7 +135,7 @@ func installedBuildTime(ctx context.Context) time.Time {
 }
 
 // boardOrder verifies the release and returns the upgrade order and the tarball for this node.
-func (a *Commands) boardOrder(c *ucli.Context) (o workload.UpgradeOrder, tarball string, err error) {
+func (a *Commands) boardOrder(c *ucli.Context) (o upgradeplan.UpgradeOrder, tarball string, err error) {
 	set, err := a.openRelease(c)
 	if err != nil {
 		return o, "", err
@@ -144,10 +144,10 @@ func (a *Commands) boardOrder(c *ucli.Context) (o workload.UpgradeOrder, tarball
 		return o, "", api.Invalidf("%w", err)
 	}
 	t := set.Manifest.Tarballs[release.OwnArch()]
-	o = workload.UpgradeOrder{
+	o = upgradeplan.UpgradeOrder{
 		Version: set.Manifest.Version,
 		Built:   set.Manifest.Time,
-		Tarball: workload.UpgradeTarball{Digest: t.Digest, Size: t.Size, UnpackedSize: t.UnpackedSize},
+		Tarball: upgradeplan.UpgradeTarball{Digest: t.Digest, Size: t.Size, UnpackedSize: t.UnpackedSize},
 	}
 	tarball, err = filepath.Abs(tarball)
 	return o, tarball, err

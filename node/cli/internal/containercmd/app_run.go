@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -36,7 +37,7 @@ func (a *Commands) AppRunCommand() kit.Command {
 			&ucli.BoolFlag{Name: ShortRunFlag, Hidden: true},
 			&ucli.BoolFlag{Name: "rm", Usage: "has no effect: the container is always removed"}),
 		Local: func(c *ucli.Context) error {
-			r := workload.ExecRequest{Command: c.Args().Tail(), OneOff: true, NoEntrypoint: c.IsSet("entrypoint")}
+			r := streamproto.ExecRequest{Command: c.Args().Tail(), OneOff: true, NoEntrypoint: c.IsSet("entrypoint")}
 			if program := c.String("entrypoint"); program != "" {
 				r.Command = append([]string{program}, r.Command...)
 			}

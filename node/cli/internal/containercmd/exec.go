@@ -21,6 +21,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -87,11 +88,11 @@ func (a *Commands) exec(c *ucli.Context, conn *client.HTTP, target string, comma
 	if err != nil {
 		return err
 	}
-	return a.runProcess(c, conn, in, workload.ExecRequest{Command: command})
+	return a.runProcess(c, conn, in, streamproto.ExecRequest{Command: command})
 }
 
 // runProcess completes r from the flags and runs it. It returns a nonzero exit status as a kit.ExitCode error.
-func (a *Commands) runProcess(c *ucli.Context, conn *client.HTTP, in workload.Container, r workload.ExecRequest) error {
+func (a *Commands) runProcess(c *ucli.Context, conn *client.HTTP, in workload.Container, r streamproto.ExecRequest) error {
 	r.Container = in.ID
 	r.Env = c.StringSlice("env")
 	r.User = c.String("user")
@@ -120,7 +121,7 @@ func (a *Commands) runProcess(c *ucli.Context, conn *client.HTTP, in workload.Co
 // rawTerminal puts the terminal in raw mode and forwards size changes to the command. restore undoes both.
 func (a *Commands) rawTerminal(
 	ctx context.Context,
-	r *workload.ExecRequest,
+	r *streamproto.ExecRequest,
 	t *client.Terminal,
 ) (restore func(), err error) {
 	in, ok := a.Streams.In.(*os.File)

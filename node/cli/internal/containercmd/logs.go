@@ -17,7 +17,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/lastlog"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -83,8 +83,8 @@ func (a *Commands) LogsCommand() kit.Command {
 	}
 }
 
-func (a *Commands) logRequest(c *ucli.Context) (r workload.LogRequest, err error) {
-	r = workload.LogRequest{Follow: c.Bool("follow"), Tail: workload.AllLines}
+func (a *Commands) logRequest(c *ucli.Context) (r streamproto.LogRequest, err error) {
+	r = streamproto.LogRequest{Follow: c.Bool("follow"), Tail: streamproto.AllLines}
 	if c.Bool("previous") && r.Follow {
 		return r, api.Invalidf("flags --previous and --follow cannot be combined")
 	}
@@ -105,7 +105,7 @@ func (a *Commands) logRequest(c *ucli.Context) (r workload.LogRequest, err error
 	return r, err
 }
 
-func (a *Commands) logs(c *ucli.Context, conn *client.HTTP, names []string, r workload.LogRequest) error {
+func (a *Commands) logs(c *ucli.Context, conn *client.HTTP, names []string, r streamproto.LogRequest) error {
 	p := &logPrinter{a: a, times: c.Bool("timestamps")}
 	target := c.Args().First()
 	var partly bool
@@ -142,7 +142,7 @@ func (a *Commands) serviceLogs(
 	c *ucli.Context,
 	conn *client.HTTP,
 	names []string,
-	r workload.LogRequest,
+	r streamproto.LogRequest,
 	p *logPrinter,
 ) (partly bool, err error) {
 	app, services, err := a.ServicesOf(c.Context, conn, names)
@@ -159,7 +159,7 @@ func (a *Commands) serviceLogs(
 			}
 		}
 	}
-	show := func(l workload.LogLine) error {
+	show := func(l streamproto.LogLine) error {
 		if len(services) > 0 && l.Service != "" && !slices.Contains(services, l.Service) {
 			return nil
 		}
@@ -178,11 +178,11 @@ func (a *Commands) serviceLogs(
 }
 
 // selectLines applies a request's time range and its tail, which counts per container.
-func selectLines(lines []workload.LogLine, r workload.LogRequest) (selected []workload.LogLine) {
+func selectLines(lines []streamproto.LogLine, r streamproto.LogRequest) (selected []streamproto.LogLine) {
 	count := map[string]int{}
 	for _, l := range slices.Backward(lines) {
 		inRange := !l.Time.Before(r.Since) && (r.Until.IsZero() || l.Time.Before(r.Until))
-		if key := l.Node + l.Container; l.Stream == workload.FromPiccolo || inRange && count[key] != r.Tail {
+		if key := l.Node + l.Container; l.Stream == streamproto.FromPiccolo || inRange && count[key] != r.Tail {
 			count[key]++
 			selected = append(selected, l)
 		}
@@ -197,7 +197,7 @@ func (a *Commands) otherLogs(
 	c *ucli.Context,
 	conn *client.HTTP,
 	name string,
-	r workload.LogRequest,
+	r streamproto.LogRequest,
 	p *logPrinter,
 	none error,
 ) (partly bool, err error) {
@@ -230,13 +230,13 @@ type logPrinter struct {
 	width         int
 }
 
-func (p *logPrinter) line(l workload.LogLine) error {
+func (p *logPrinter) line(l streamproto.LogLine) error {
 	a := p.a
 	out := p.a.Streams.Out
 	if structured, err := a.PrintNext(l); structured {
 		return err
 	}
-	if l.Stream == workload.FromPiccolo {
+	if l.Stream == streamproto.FromPiccolo {
 		who := strings.TrimPrefix(strings.TrimSuffix(l.Container+" on "+l.NodeName, " on "), " on ")
 		text := l.Text
 		if !strings.Contains(text, who+": ") && who != "" {
@@ -263,7 +263,7 @@ func (p *logPrinter) line(l workload.LogLine) error {
 }
 
 // instanceName returns a name that identifies an instance within its app.
-func instanceName(l workload.LogLine) string {
+func instanceName(l streamproto.LogLine) string {
 	name := l.Container
 	if l.Service != "" {
 		name = l.Service

@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/metrics"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -92,7 +93,7 @@ func (a *Commands) topSince(c *ucli.Context, conn *client.HTTP, node string) err
 	if err != nil {
 		return err
 	}
-	list = slices.DeleteFunc(list, func(h workload.UsageHistory) bool {
+	list = slices.DeleteFunc(list, func(h metrics.UsageHistory) bool {
 		return node != "" && h.Name != node && h.Node != node
 	})
 	if len(list) == 0 {
@@ -103,7 +104,7 @@ func (a *Commands) topSince(c *ucli.Context, conn *client.HTTP, node string) err
 		g := &kit.Grid{Session: a.Session, Head: []string{"NODE", "METRIC", "MIN", "MEAN", "MAX", "SINCE", "TREND"}}
 		for _, h := range list {
 			rows := len(g.Rows)
-			for _, name := range workload.UsageFigures() {
+			for _, name := range metrics.UsageFigures() {
 				if cells := MetricCells(name, h.Figures[name]); cells != nil {
 					g.Add(slices.Concat([]string{h.Name}, cells, []string{
 						display.Ago(h.From, a.Now()),

@@ -12,7 +12,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -57,7 +57,7 @@ func Upgrade(ctx context.Context, o Options, flags []string) ([]Upgraded, error)
 		}
 		rank := func(b *target) int {
 			m := b.member()
-			return workload.UpgradeRank(m.Role, trial, m.Name == leader || m.ID == leader)
+			return upgradeplan.UpgradeRank(m.Role, trial, m.Name == leader || m.ID == leader)
 		}
 		b := slices.MinFunc(todo, func(a, b *target) int { return cmp.Compare(rank(a), rank(b)) })
 		todo = slices.DeleteFunc(todo, func(other *target) bool { return other == b })

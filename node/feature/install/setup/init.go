@@ -23,6 +23,7 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -292,7 +293,7 @@ func createKeys(
 	record.CreatedBy = root
 	seed = master.Seed{
 		AdminUser: user, JoinToken: record, Keyring: masterconn.WireKeyring(keyring),
-		Recovery: workload.RecoveryKey{Recipient: recovery.Recipient(), CreatedAt: recovery.Created},
+		Recovery: backuprecord.RecoveryKey{Recipient: recovery.Recipient(), CreatedAt: recovery.Created},
 	}
 	return ca, join, seed, cmp.Or(
 		ca.Save(dir.Path()),
