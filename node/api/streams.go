@@ -89,7 +89,9 @@ var RunInContainer = op.Op[Command, streamproto.Wire]{
 	Flags: op.OwnNode | op.NoWait | op.HandlerAudits, Audit: Command.audit,
 }
 
-func (s *Service) runInContainer(ctx context.Context, p auth.Principal, command Command) (_ streamproto.Wire, err error) {
+func (s *Service) runInContainer(
+	ctx context.Context, p auth.Principal, command Command,
+) (_ streamproto.Wire, err error) {
 	operation, resource := command.audit()
 	e := s.entry(ctx, p, auth.ContainersExec, operation, resource)
 	defer func() { s.record(p, e, err) }()

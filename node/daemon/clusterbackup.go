@@ -37,7 +37,11 @@ type backups struct {
 
 // List returns this master's snapshots and the backups held by subs. On a sub, it returns only the sub's own backup.
 func (c *backups) List(context.Context) (backuprecord.Backups, error) {
-	out := backuprecord.Backups{Fingerprint: c.m.Fingerprint, Snapshots: []backuprecord.Snapshot{}, Held: []backuprecord.HeldBackup{}}
+	out := backuprecord.Backups{
+		Fingerprint: c.m.Fingerprint,
+		Snapshots:   []backuprecord.Snapshot{},
+		Held:        []backuprecord.HeldBackup{},
+	}
 	secret := c.dir.Join(datadir.RecoveryKeyFile)
 	if _, err := os.Lstat(secret); err != nil {
 		secret = ""
@@ -45,7 +49,12 @@ func (c *backups) List(context.Context) (backuprecord.Backups, error) {
 	if c.master == nil {
 		out.KeyFile = secret
 		if h := c.held.Holds(); h != nil {
-			out.Held = append(out.Held, backuprecord.HeldBackup{Held: *h, Node: c.m.ID, NodeName: c.m.Name, Path: c.held.Path()})
+			out.Held = append(out.Held, backuprecord.HeldBackup{
+				Held:     *h,
+				Node:     c.m.ID,
+				NodeName: c.m.Name,
+				Path:     c.held.Path(),
+			})
 		}
 		return out, nil
 	}
@@ -58,7 +67,12 @@ func (c *backups) List(context.Context) (backuprecord.Backups, error) {
 		return out, err
 	}
 	for _, f := range files {
-		out.Snapshots = append(out.Snapshots, backuprecord.Snapshot{Path: f.Path, Revision: f.Revision, Time: f.Time, Bytes: f.Bytes})
+		out.Snapshots = append(out.Snapshots, backuprecord.Snapshot{
+			Path:     f.Path,
+			Revision: f.Revision,
+			Time:     f.Time,
+			Bytes:    f.Bytes,
+		})
 	}
 	out.Held = c.master.Held()
 	return out, nil
@@ -216,7 +230,10 @@ func (c holderChecker) Run(ctx context.Context, gate readiness.Gate) readiness.R
 	r := c.Checker.Run(ctx, gate)
 	if err := c.held.Refusal(); err != nil {
 		r.Results = append(r.Results, readiness.Result{
-			Check: backuprecord.RecoveryKeyCheck, Severity: readiness.SeverityWarning, Found: err.Error(), Mend: "move the file off the node and keep copies in two safe places",
+			Check:    backuprecord.RecoveryKeyCheck,
+			Severity: readiness.SeverityWarning,
+			Found:    err.Error(),
+			Mend:     "move the file off the node and keep copies in two safe places",
 		})
 	}
 	return r

@@ -81,7 +81,9 @@ func (m *Master) backupHolders() []string {
 	var subs []string
 	for _, r := range m.nodes.All() {
 		said, _ := m.reports.Get(r.Key)
-		refuses := slices.ContainsFunc(said.Value.Alerts, func(a workload.Alert) bool { return a.Kind == "Readiness/"+backuprecord.RecoveryKeyCheck })
+		refuses := slices.ContainsFunc(said.Value.Alerts, func(a workload.Alert) bool {
+			return a.Kind == "Readiness/"+backuprecord.RecoveryKeyCheck
+		})
 		if r.Value.Role == topology.RoleSub && r.Value.Status == topology.StatusReady && !refuses {
 			subs = append(subs, r.Key)
 		}

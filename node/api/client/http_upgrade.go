@@ -14,7 +14,9 @@ func (c *HTTP) Upgrade(ctx context.Context) (upgradeplan.Upgrade, error) {
 }
 
 // StartUpgrade starts an upgrade. With dryRun it only returns the planned steps.
-func (c *HTTP) StartUpgrade(ctx context.Context, r upgradeplan.UpgradeRequest, dryRun bool) (upgradeplan.Upgrade, error) {
+func (c *HTTP) StartUpgrade(
+	ctx context.Context, r upgradeplan.UpgradeRequest, dryRun bool,
+) (upgradeplan.Upgrade, error) {
 	return api.StartUpgrade.Call(ctx, c, api.UpgradeStart{Request: r, DryRun: dryRun})
 }
 

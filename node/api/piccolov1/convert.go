@@ -463,7 +463,9 @@ func (x *MasterMessage) Notice() workload.Notice {
 	case *MasterMessage_Hold:
 		return workload.Notice{Hold: m.Hold}
 	case *MasterMessage_Open:
-		return workload.Notice{Open: &streamproto.Open{ID: m.Open.GetId(), Request: m.Open.GetRequest().ToStreamRequest()}}
+		return workload.Notice{
+			Open: &streamproto.Open{ID: m.Open.GetId(), Request: m.Open.GetRequest().ToStreamRequest()},
+		}
 	case *MasterMessage_PlanRevision:
 		return workload.Notice{PlanRevision: m.PlanRevision}
 	}

@@ -173,7 +173,9 @@ func (p *Peers) LastHeard(id string) (at time.Time, now bool) {
 }
 
 // RelayStream opens a stream to a node through the master that it is attached to.
-func (p *Peers) RelayStream(ctx context.Context, master, node string, r streamproto.StreamRequest) (streamproto.Wire, error) {
+func (p *Peers) RelayStream(
+	ctx context.Context, master, node string, r streamproto.StreamRequest,
+) (streamproto.Wire, error) {
 	p.mu.Lock()
 	link := p.open[master]
 	p.mu.Unlock()

@@ -256,7 +256,9 @@ func notOver(u upgradeplan.Upgrade) error {
 }
 
 // undoUpgrade rolls the nodes changed by the latest upgrade back to their previous binaries.
-func (m *manager) undoUpgrade(ctx context.Context, p auth.Principal, o api.UpgradeOptions) (upgradeplan.Upgrade, error) {
+func (m *manager) undoUpgrade(
+	ctx context.Context, p auth.Principal, o api.UpgradeOptions,
+) (upgradeplan.Upgrade, error) {
 	if o.DryRun {
 		r, _ := m.upgrade.Get(recordKey)
 		return m.rollbackOf(r.Value)

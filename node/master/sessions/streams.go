@@ -75,7 +75,9 @@ func (s *Sessions) Open(ctx context.Context, node string, r streamproto.StreamRe
 	return &leased{Wire: w, leave: leave}, nil
 }
 
-func (s *Sessions) openSomewhere(ctx context.Context, node string, r streamproto.StreamRequest) (streamproto.Wire, error) {
+func (s *Sessions) openSomewhere(
+	ctx context.Context, node string, r streamproto.StreamRequest,
+) (streamproto.Wire, error) {
 	if open := s.Get(node); open != nil {
 		return open.openStream(ctx, s.counter.Add(1), r)
 	}

@@ -92,7 +92,9 @@ func (a *Commands) exec(c *ucli.Context, conn *client.HTTP, target string, comma
 }
 
 // runProcess completes r from the flags and runs it. It returns a nonzero exit status as a kit.ExitCode error.
-func (a *Commands) runProcess(c *ucli.Context, conn *client.HTTP, in workload.Container, r streamproto.ExecRequest) error {
+func (a *Commands) runProcess(
+	c *ucli.Context, conn *client.HTTP, in workload.Container, r streamproto.ExecRequest,
+) error {
 	r.Container = in.ID
 	r.Env = c.StringSlice("env")
 	r.User = c.String("user")
