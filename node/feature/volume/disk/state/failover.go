@@ -26,7 +26,7 @@ func (s *step) chooseSuccessor() string {
 	writer := s.Nodes[s.r.Writer]
 	candidates := append([]string{s.r.Target}, s.r.Nodes()...)
 	for _, id := range candidates {
-		if !s.ready(id) {
+		if !s.isReadyCopy(id) {
 			continue
 		}
 		if s.mayBeClone(id) && !s.elapsed(writer.LostFor, BootTime) {
@@ -47,7 +47,7 @@ func (s *step) promoteSuccessor(writerDown bool) {
 	r := s.r
 	moving := r.Phase == Releasing && r.Grace == 0 && r.Successor == r.Target
 	needed := writerDown || moving
-	if !needed || !s.ready(r.Successor) {
+	if !needed || !s.isReadyCopy(r.Successor) {
 		r.Successor = ""
 		r.Fenced = false
 		return

@@ -57,7 +57,8 @@ func (l Local) Run() uint64 {
 	return l.Recent[len(l.Recent)-1]
 }
 
-// Missed reports whether this node had a run of which its card knows nothing.
+// Missed reports whether this node had a run of which its card knows nothing. A run that is too old for Recent counts
+// as known.
 func (l Local) Missed(run uint64) bool {
 	return run>>runShift > l.Runs-uint64(len(l.Recent)) && !slices.Contains(l.Recent, run)
 }
@@ -78,38 +79,46 @@ func (l Local) Apply(r Record) (Local, bool) {
 		l.Record.ID = r.ID
 		return l, true
 	}
+
+	// Ignore a late or repeated record, and one from masters that restored ones have replaced.
 	old := l.Record
 	if r.Version <= old.Version || r.Version>>clusterShift < l.Promised {
 		return l, false
 	}
-	diverged := l.Alone || l.Cloned() && !l.waits()
+
+	diverged := l.Alone || l.Cloned() && !l.waitsForCopy()
 	l.Record = r
 	l.Asked = false
 	if r.Epoch != old.Epoch {
+		// Tickets are valid for one epoch. An image with writes that the new writer may lack must be kept, because
+		// catching up would overwrite them.
 		l.Tickets = nil
 		l.Holds = 0
 		forkedSince := old.Version != 0 && r.Forked > old.Version
 		mayHaveExtraWrites := l.Stale || diverged || forkedSince
 		l.Stale = r.Writer != l.Node && mayHaveExtraWrites
 	}
+
+	// If the masters know of a run or a ticket that this writer has never stored, its card is an earlier clone. Serving
+	// from it would undo acknowledged writes.
 	unknownTicket := func(c Copy) bool { return c.Current && l.Ticket(c.Node) == 0 }
 	looksCloned := l.Missed(r.Run) || slices.ContainsFunc(r.Copies, unknownTicket)
 	if l.Writes() && r.Phase != Creating && looksCloned {
 		l.Outdated = r.Epoch
 	}
-	l.Alone = l.Alone && l.waits()
+	l.Alone = l.Alone && l.waitsForCopy()
 	return l, true
 }
 
 // GoAlone returns the state in which flushes wait for no copy. It needs the user's consent, because another node may
 // already be the writer.
 func (l Local) GoAlone() Local {
-	l.Alone = l.Writes() && l.waits()
+	l.Alone = l.Writes() && l.waitsForCopy()
 	return l
 }
 
-// waits reports whether any copy has an unreleased ticket.
-func (l Local) waits() bool {
+// waitsForCopy reports whether any copy has an unreleased ticket.
+func (l Local) waitsForCopy() bool {
 	return slices.ContainsFunc(l.Record.Copies, func(c Copy) bool { return l.Ticket(c.Node) != 0 })
 }
 
@@ -162,7 +171,7 @@ type Answer struct {
 // MayFlush reports whether a flush may complete, once the writer's own image is synced.
 func (l Local) MayFlush(answer func(node string) Answer) bool {
 	withinMaxLoss := func(a Answer) bool { return a.Covers || a.Age < time.Duration(l.Record.MaxLoss) }
-	return l.Alone || l.answered(answer, withinMaxLoss)
+	return l.Alone || l.confirmedByCopies(answer, withinMaxLoss)
 }
 
 // MayMount reports whether the writer may mount the disk. After a reboot its record may be outdated, so it first needs
@@ -172,15 +181,17 @@ func (l Local) MayMount(answer func(node string) Answer) bool {
 		return false
 	}
 	anyAnswer := func(Answer) bool { return true }
-	return l.Alone || l.answered(answer, anyAnswer)
+	return l.Alone || l.confirmedByCopies(answer, anyAnswer)
 }
 
 // Drained reports whether every copy that the writer waits for has every write. MaxLoss does not apply.
 func (l Local) Drained(answer func(node string) Answer) bool {
-	return l.answered(answer, func(a Answer) bool { return a.Covers })
+	return l.confirmedByCopies(answer, func(a Answer) bool { return a.Covers })
 }
 
-func (l Local) answered(answer func(node string) Answer, enough func(Answer) bool) bool {
+// confirmedByCopies reports whether the node is a valid writer, and every copy with an unreleased ticket has
+// acknowledged a mark that satisfies enough.
+func (l Local) confirmedByCopies(answer func(node string) Answer, enough func(Answer) bool) bool {
 	for _, c := range l.Record.Copies {
 		if l.Ticket(c.Node) == 0 {
 			continue

@@ -43,7 +43,8 @@ type Node struct {
 	Status Status
 }
 
-func (f Facts) up(id string) bool {
+// reachable reports whether a node is a member of the cluster and is not lost.
+func (f Facts) reachable(id string) bool {
 	n, ok := f.Nodes[id]
 	return ok && !n.Lost
 }
@@ -127,9 +128,9 @@ func (r *Record) addCopy(node string) {
 // MayTakeOver reports whether node has an image that could become the writer's.
 func MayTakeOver(r Record, f Facts, node string) bool {
 	s := f.Nodes[node].Status
-	hasImage := f.up(node) && s.Usable
+	hasImage := f.reachable(node) && s.Usable
 	if !r.Verified(f.Cluster) {
-		return hasImage && s.Promised == f.Cluster && newest(r, f).Phase != Creating
+		return hasImage && s.Promised == f.Cluster && newestRecord(r, f).Phase != Creating
 	}
 	return hasImage && r.Phase != Creating && slices.Contains(r.Nodes(), node)
 }
@@ -137,7 +138,7 @@ func MayTakeOver(r Record, f Facts, node string) bool {
 // Takeover returns the record in which node is the writer, whatever writes it lacks. It needs the user's consent.
 func Takeover(r Record, f Facts, node string) Record {
 	if !r.Verified(f.Cluster) {
-		r = verified(newest(r, f), f.Cluster)
+		r = markVerified(newestRecord(r, f), f.Cluster)
 	}
 	return r.Edit(func(r *Record) {
 		r.Promote(node, true)
@@ -149,7 +150,7 @@ func Takeover(r Record, f Facts, node string) Record {
 // again even if no fact changes, or 0.
 func Step(r Record, f Facts) (Record, time.Duration) {
 	if !r.Verified(f.Cluster) {
-		return verify(r, f), 0
+		return collectRecords(r, f), 0
 	}
 	s := step{Facts: f}
 	next := r.Edit(func(r *Record) {
@@ -159,8 +160,8 @@ func Step(r Record, f Facts) (Record, time.Duration) {
 	return next, s.again
 }
 
-// newest returns the newest among r and the records that nodes have sent in this cluster epoch.
-func newest(r Record, f Facts) Record {
+// newestRecord returns the newest among r and the records that nodes have sent in this cluster epoch.
+func newestRecord(r Record, f Facts) Record {
 	for _, n := range f.Nodes {
 		if s := n.Status; s.Promised == f.Cluster && s.Record != nil && s.Record.Version > r.Version {
 			r = *s.Record
@@ -184,16 +185,19 @@ func Unheard(r Record, f Facts) []string {
 	return slices.DeleteFunc(slices.Compact(nodes), answered)
 }
 
-func verify(r Record, f Facts) Record {
-	r = newest(r, f)
+// collectRecords is the step of restored masters. It adopts the newest record that a node has sent, and keeps asking
+// until all have answered. Acting earlier could give the disk a second writer.
+func collectRecords(r Record, f Facts) Record {
+	r = newestRecord(r, f)
 	r.Asking = f.Cluster
 	if len(Unheard(r, f)) > 0 {
 		return r
 	}
-	return verified(r, f.Cluster)
+	return markVerified(r, f.Cluster)
 }
 
-func verified(r Record, cluster uint64) Record {
+// markVerified ends the asking, and gives r a Version in the cluster's current epoch, so that the nodes apply it.
+func markVerified(r Record, cluster uint64) Record {
 	r.Asking = 0
 	r.Version = max(r.Version+1, cluster<<clusterShift)
 	return r
@@ -216,6 +220,8 @@ func (s *step) elapsed(have, need time.Duration) bool {
 	return have >= need
 }
 
+// run continues a failover or a move that has a successor, starts a failover, or maintains the disk. While the writer
+// is lost but not yet dead, it only updates which copies are current.
 func (s *step) run() {
 	r := s.r
 	s.markCurrentCopies()
@@ -255,23 +261,23 @@ func (s *step) maintain(writer Status) {
 	}
 	// A writer with another run may be a clone. It finds that out when it applies the record.
 	if r.Run == writer.Run {
-		s.release(writer.Links)
+		s.releaseSilentCopies(writer.Links)
 	}
-	s.replace()
-	s.advance(writer, applied)
+	s.updateCopyList()
+	s.advancePhase(writer, applied)
 	if applied && writer.Mounted {
 		s.retireSurplusCopy()
 	}
 }
 
-// ready reports whether node is a current copy that can be reached.
-func (s *step) ready(node string) bool {
+// isReadyCopy reports whether node is a current copy that can be reached.
+func (s *step) isReadyCopy(node string) bool {
 	c, _ := s.r.Copy(node)
-	return c.Current && s.up(node)
+	return c.Current && s.reachable(node)
 }
 
-// release lets the writer continue without its silent copies.
-func (s *step) release(links []Link) {
+// releaseSilentCopies lets the writer continue without its silent copies.
+func (s *step) releaseSilentCopies(links []Link) {
 	for i, c := range s.r.Copies {
 		asksForRelease := func(l Link) bool { return l.Node == c.Node && l.Silent && l.Ticket > c.Released }
 		if slices.ContainsFunc(links, asksForRelease) {
@@ -280,25 +286,29 @@ func (s *step) release(links []Link) {
 	}
 }
 
-// replace adds copies, and drops removed nodes. A lost copy stays in the record, because it may have writes that must
-// be kept when it returns.
-func (s *step) replace() {
+// updateCopyList adds copies, and drops removed nodes. A lost copy stays in the record, because it may have writes that
+// must be kept when it returns.
+func (s *step) updateCopyList() {
 	r := s.r
 	r.Copies = slices.DeleteFunc(r.Copies, func(c Copy) bool {
 		_, member := s.Nodes[c.Node]
 		return !member
 	})
+
+	// A former copy keeps its history until that expires, and leaves the record once it has deleted its files.
 	maps.DeleteFunc(r.Expires, func(id string, at int64) bool {
 		_, member := s.Nodes[id]
 		return !member || s.elapsed(0, time.Unix(at, 0).Sub(s.Now))
 	})
 	hasDeletedCopy := func(id string) bool { return s.Nodes[id].Status.ID == "" && !r.Retired(id) }
 	r.Former = slices.DeleteFunc(r.Former, hasDeletedCopy)
-	if _, ok := r.Copy(r.Target); !ok && s.up(r.Target) && r.Target != r.Writer {
+
+	// The target of a move needs a copy, even if the disk has enough of them.
+	if _, ok := r.Copy(r.Target); !ok && s.reachable(r.Target) && r.Target != r.Writer {
 		r.addCopy(r.Target)
 	}
 	for _, id := range s.Spare {
-		if s.missing() > 0 && !slices.Contains(r.Nodes(), id) && !r.Deleting(id) {
+		if s.missingCopies() > 0 && !slices.Contains(r.Nodes(), id) && !r.Deleting(id) {
 			r.addCopy(id)
 		}
 	}
@@ -307,11 +317,12 @@ func (s *step) replace() {
 // Missing returns the number of copies that the disk needs on nodes from Spare, and when that number will rise.
 func Missing(r Record, f Facts) (int, time.Duration) {
 	s := step{Facts: f, r: &r}
-	n := s.missing()
+	n := s.missingCopies()
 	return n, s.again
 }
 
-func (s *step) missing() int {
+// missingCopies returns how many more copies the disk needs. It is negative if there are too many.
+func (s *step) missingCopies() int {
 	n := s.Copies
 	for _, c := range s.r.Copies {
 		if !s.needsReplacement(c) {
@@ -342,7 +353,7 @@ func (s *step) surplusCopy() (index int, ok bool) {
 	index = slices.IndexFunc(r.Copies, func(c Copy) bool {
 		status := s.Nodes[c.Node].Status
 		stuckInOtherEpoch := status.Epoch != r.Epoch && status.Problem != ""
-		return s.up(c.Node) && !status.Keeps && !stuckInOtherEpoch
+		return s.reachable(c.Node) && !status.Keeps && !stuckInOtherEpoch
 	})
 	if index < 0 {
 		return 0, false
@@ -354,7 +365,7 @@ func (s *step) surplusCopy() (index int, ok bool) {
 	}
 	othersReady := 0
 	for i, c := range r.Copies {
-		if i != index && s.ready(c.Node) {
+		if i != index && s.isReadyCopy(c.Node) {
 			othersReady++
 		}
 	}
@@ -377,20 +388,27 @@ func (s *step) retireSurplusCopy() {
 	r.Former = append(r.Former, node)
 }
 
-// advance takes the next step of creating or moving the disk.
-func (s *step) advance(writer Status, applied bool) {
+// advancePhase takes the next step of creating or moving the disk. applied means that the writer has applied the
+// current record.
+//
+// A move takes the cases below in order: the target catches up, the services stop, the writer unmounts the disk and
+// sends its last writes, and the target becomes the successor. Without a ready target, the disk keeps serving or
+// returns to that.
+func (s *step) advancePhase(writer Status, applied bool) {
 	r := s.r
-	if r.Target == r.Writer || !s.up(r.Target) {
+	if r.Target == r.Writer || !s.reachable(r.Target) {
 		r.Target = ""
 	}
 	switch {
 	case r.Phase == Creating:
 		// A service starts protected, unless a copy cannot be made now.
-		catchingUp := func(c Copy) bool { return !c.Current && s.up(c.Node) && s.Nodes[c.Node].Status.Problem == "" }
+		catchingUp := func(c Copy) bool {
+			return !c.Current && s.reachable(c.Node) && s.Nodes[c.Node].Status.Problem == ""
+		}
 		if writer.Mounted && s.Filled && !slices.ContainsFunc(r.Copies, catchingUp) {
 			r.Phase = Serving
 		}
-	case !s.ready(r.Target):
+	case !s.isReadyCopy(r.Target):
 		r.Phase = Serving
 		r.Stopping = false
 	case !r.Stopping:
