@@ -27,7 +27,7 @@ const (
 func (s *Service) groupOf(r Record) (group, error) {
 	for _, app := range s.h.Apps() {
 		for _, g := range groups(app, []Record{r}) {
-			if g.has(r) {
+			if g.hasDisk(r) {
 				return g, nil
 			}
 		}
@@ -35,14 +35,14 @@ func (s *Service) groupOf(r Record) (group, error) {
 	return group{}, api.Conflictf("no service uses volume %s as a protected volume", r.label())
 }
 
-// destination returns the best node for a disk's writer, preferring its copies.
-func (s *Service) destination(ctx context.Context, g group, r Record) (string, error) {
+// chooseMoveTarget returns the best node for a disk's writer, preferring its copies.
+func (s *Service) chooseMoveTarget(ctx context.Context, g group, r Record) (string, error) {
 	for _, id := range s.candidates(g) {
 		if c, _ := r.Copy(id); c.Current {
 			return id, nil
 		}
 	}
-	nodes, err := s.spares(ctx, g, r, 1)
+	nodes, err := s.nodesForCopies(ctx, g, r, 1)
 	if err != nil {
 		return "", api.Conflictf("no other node can run the services of volume %s and hold its data", r.label())
 	}
@@ -57,11 +57,12 @@ func (s *Service) Move(
 ) (to topology.Node, err error) {
 	g, err := s.groupOf(r)
 	if err == nil && ref == "" {
-		ref, err = s.destination(ctx, g, r)
+		ref, err = s.chooseMoveTarget(ctx, g, r)
 	}
 	if err == nil {
 		to, err = s.h.Cluster.Node(ref)
 	}
+
 	restarting := cmp.Or(s.places.Restarting(r.Writer), s.places.Restarting(to.ID))
 	switch info := s.Info(r); {
 	case err != nil:
@@ -76,7 +77,7 @@ func (s *Service) Move(
 		err = api.Conflictf("node %s cannot run the services of volume %s", to.Name, r.label()).
 			WithHint("the node must be Ready and satisfy the services' pin, constraints, platform and reservations")
 	case !slices.Contains(r.Nodes(), to.ID):
-		err = s.hasRoom(ctx, to.ID, r.footprint())
+		err = s.checkRoom(ctx, to.ID, r.footprint())
 	}
 	if err == nil {
 		err = s.places.Prefetch(ctx, to.ID, r.Keys(), g.app)
@@ -87,6 +88,8 @@ func (s *Service) Move(
 	return to, around(to, func() error { return s.move(ctx, r, to) })
 }
 
+// move records the target of a move, and waits for the leader to complete it. After a failure it calls off the move,
+// unless the target is already the successor.
 func (s *Service) move(ctx context.Context, r Record, to topology.Node) error {
 	err := s.Edit(ctx, records.Writer{}, r.ID, func(r *Record) error {
 		r.Target = to.ID
@@ -153,7 +156,7 @@ type Takeover struct {
 // TakeOver makes a node the writer although it may lack acknowledged writes. With dryRun, it only describes that.
 func (s *Service) TakeOver(ctx context.Context, r Record, to topology.Node, dryRun bool) (Takeover, error) {
 	out := Takeover{Node: to.Name, Writer: s.nameOf(r.Writer)}
-	if err := s.mayTakeOver(r, to); err != nil {
+	if err := s.checkTakeover(r, to); err != nil {
 		return out, err
 	}
 	a, err := s.ask(ctx, to.ID, question{ID: r.ID})
@@ -162,16 +165,17 @@ func (s *Service) TakeOver(ctx context.Context, r Record, to topology.Node, dryR
 		return out, err
 	}
 	return out, s.update(ctx, records.Writer{}, r.ID, func(r Record) (Record, error) {
-		if err := s.mayTakeOver(r, to); err != nil {
+		if err := s.checkTakeover(r, to); err != nil {
 			return r, err
 		}
-		r = s.recall(r)
+		r = s.withNewestContents(r)
 		r.Record = state.Takeover(r.Record, s.facts(r), to.ID)
 		return r, nil
 	})
 }
 
-func (s *Service) mayTakeOver(r Record, to topology.Node) error {
+// checkTakeover refuses a takeover while the writer is available, and one by a node without a usable image.
+func (s *Service) checkTakeover(r Record, to topology.Node) error {
 	if info := s.Info(r); info.State != StateBlocked && info.State != stateFailingOver {
 		return api.Conflictf("volume %s needs no takeover: its writer %s is available", r.label(), info.Writer).
 			WithHint("use `piccolo volume move`, which loses nothing")
@@ -191,7 +195,7 @@ func (s *Service) Remove(ctx context.Context, r Record, key string) error {
 			WithHint("use --old to delete only old copies, or remove the app first")
 	}
 	err := s.update(ctx, records.Writer{}, r.ID, func(r Record) (Record, error) {
-		if r.Verified(s.cluster()) {
+		if r.Verified(s.clusterEpoch()) {
 			return r.edit(func(r *Record) { r.drop(v) }), nil
 		}
 		r.drop(v) // a new Version could hide the nodes' records

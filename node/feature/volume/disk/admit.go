@@ -37,31 +37,34 @@ func (s *Service) admit(app workload.App) error {
 			return api.Conflictf("volume %s/%s has the name of a protected volume of another app", d.App, d.Name).
 				WithHint("rename the volume")
 		} else if ok && r.App == app.Name && d.Protection.Copies == nil {
-			if err := s.canLeave(ctx, r, app, d); err != nil {
+			if err := s.checkRoomForPlain(ctx, r, app, d); err != nil {
 				return err
 			}
 		}
 	}
+
+	// The disks that other apps are about to get count too. Otherwise two deploys could be promised the same space.
 	all := groups(app, s.All())
 	var pending []Record
-	if slices.ContainsFunc(all, group.changes) {
-		pending = s.awaited(ctx, app.Name)
+	if slices.ContainsFunc(all, group.needsChange) {
+		pending = s.pendingRecords(ctx, app.Name)
 	}
-	added := newDisks(all)
-	used := len(s.promised(pending))
+	added := countNewDisks(all)
+	used := len(s.disksWithPending(pending))
 	if added > 0 && used+added > maxDisks {
 		return api.Conflictf("too many protected volumes: "+
 			"app %s needs %d new disks, and %d of the cluster's %d are in use", app.Name, added, used, maxDisks).
 			WithHint("remove copies from some volumes, or delete unused ones with `piccolo volume rm`")
 	}
+
 	for _, g := range all {
-		if err := cmp.Or(g.checkNotTiedToNode(), s.shared(g)); err != nil {
+		if err := cmp.Or(g.checkNotTiedToNode(), s.checkPathsNotShared(g)); err != nil {
 			return err
 		}
 		var err error
-		pending, err = s.book(ctx, g, pending)
+		pending, err = s.reserveDisk(ctx, g, pending)
 		for isTemporary(err) && wake.Sleep(ctx, retryDelay) {
-			pending, err = s.book(ctx, g, pending)
+			pending, err = s.reserveDisk(ctx, g, pending)
 		}
 		if err != nil && ctx.Err() == nil {
 			return err
@@ -70,19 +73,19 @@ func (s *Service) admit(app workload.App) error {
 	return nil
 }
 
-// book adds the record that a group needs to pending, if it fits beside them.
-func (s *Service) book(ctx context.Context, g group, pending []Record) ([]Record, error) {
+// reserveDisk adds the record that a group needs to pending, if it fits beside them.
+func (s *Service) reserveDisk(ctx context.Context, g group, pending []Record) ([]Record, error) {
 	// The leader may store this group's change meanwhile, which must not count twice.
 	before := Record{Contents: Contents{Volumes: []Volume{{Key: g.data[0].Key}}}}
 	if len(g.disks) > 0 {
 		before = g.disks[0]
 	}
 	g.pending = append(slices.Clip(pending), before)
-	r, err := s.prepare(ctx, g)
+	r, err := s.desiredRecord(ctx, g)
 	if err == nil && len(g.disks) == 1 && r.Settings.Copies > g.disks[0].Settings.Copies {
 		missing, _ := state.Missing(r.Record, s.facts(r))
 		var nodes []string
-		nodes, err = s.spares(ctx, g, r, missing)
+		nodes, err = s.nodesForCopies(ctx, g, r, missing)
 		for _, id := range nodes {
 			r.Copies = append(slices.Clip(r.Copies), state.Copy{Node: id})
 		}
@@ -93,42 +96,42 @@ func (s *Service) book(ctx context.Context, g group, pending []Record) ([]Record
 	return append(pending, r), nil
 }
 
-// awaited returns the records that the leader has yet to store for the other apps.
-func (s *Service) awaited(ctx context.Context, except string) (pending []Record) {
+// pendingRecords returns the records that the leader has yet to store for the other apps.
+func (s *Service) pendingRecords(ctx context.Context, except string) (pending []Record) {
 	ctx, cancel := context.WithTimeout(ctx, admitTimeout/2)
 	defer cancel()
 	for _, app := range s.h.Apps() {
 		for _, g := range groups(app, s.All()) {
-			if app.Name != except && g.changes() {
-				pending, _ = s.book(ctx, g, pending) // what cannot be provided takes no space
+			if app.Name != except && g.needsChange() {
+				pending, _ = s.reserveDisk(ctx, g, pending) // what cannot be provided takes no space
 			}
 		}
 	}
 	return pending
 }
 
-// changes reports whether the group needs a new disk, or a change of its disk.
-func (g group) changes() bool {
+// needsChange reports whether the group needs a new disk, or a change of its disk.
+func (g group) needsChange() bool {
 	settings, _ := g.settings()
-	return len(g.added()) > 0 || settings != g.disks[0].Settings
+	return len(g.newData()) > 0 || settings != g.disks[0].Settings
 }
 
-func newDisks(all []group) int {
+func countNewDisks(all []group) int {
 	return len(slices.DeleteFunc(slices.Clone(all), func(g group) bool { return len(g.disks) > 0 }))
 }
 
-// quota refuses new disks beyond an app's share. Disks that the app no longer uses count too.
-func (s *Service) quota(app workload.App) error {
+// checkQuota refuses new disks beyond an app's share. Disks that the app no longer uses count too.
+func (s *Service) checkQuota(app workload.App) error {
 	own := slices.DeleteFunc(s.All(), func(r Record) bool { return r.App != app.Name })
-	if added := newDisks(groups(app, own)); added > 0 && len(own)+added > maxOwnDisks {
+	if added := countNewDisks(groups(app, own)); added > 0 && len(own)+added > maxOwnDisks {
 		return fmt.Errorf("app %s would have %d disks of protected volumes, including unused ones, and the limit is %d",
 			app.Name, len(own)+added, maxOwnDisks)
 	}
 	return nil
 }
 
-// canLeave refuses a conversion to a plain volume for which the writer is known to lack room.
-func (s *Service) canLeave(ctx context.Context, r Record, app workload.App, d workload.Data) error {
+// checkRoomForPlain refuses a conversion to a plain volume for which the writer is known to lack room.
+func (s *Service) checkRoomForPlain(ctx context.Context, r Record, app workload.App, d workload.Data) error {
 	v, _ := r.Volume(d.Key)
 	if v.Stage != Settled {
 		return nil
@@ -163,9 +166,9 @@ func (g group) checkNotTiedToNode() error {
 	return nil
 }
 
-// shared refuses to convert a host path that another app mounts, because that app would keep the original.
-func (s *Service) shared(g group) error {
-	for _, d := range g.added() {
+// checkPathsNotShared refuses to convert a host path that another app mounts, because that app would keep the original.
+func (s *Service) checkPathsNotShared(g group) error {
+	for _, d := range g.newData() {
 		for _, v := range s.places.All() {
 			if d.Path != "" && v.App != d.App && strings.HasPrefix(v.Path+"/", d.Path+"/") {
 				return api.Conflictf("%s cannot have copies, because another app also writes to it", d.Path)
@@ -175,14 +178,15 @@ func (s *Service) shared(g group) error {
 	return nil
 }
 
-// prepare returns the record that a group needs, or why the cluster cannot provide it. It changes nothing. It calls
-// nodes only if the disk must gain volumes or grow.
-func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
+// desiredRecord returns the record that a group needs, or why the cluster cannot provide it. It changes nothing. It
+// calls nodes only if the disk must gain volumes or grow.
+func (s *Service) desiredRecord(ctx context.Context, g group) (Record, error) {
 	settings, maxLoss := g.settings()
 	r := Record{Record: state.Record{ID: newID(), App: g.app.Name}}
 	if len(g.disks) > 0 {
 		r = g.disks[0]
 	}
+
 	newQuota := settings.Quota != 0 && settings.Quota != r.Settings.Quota
 	shrinks := newQuota && settings.Quota+sizeUnit <= r.Size
 	switch {
@@ -200,32 +204,36 @@ func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 	case len(g.disks) == 0 && len(s.records.All()) >= maxDisks:
 		return r, api.Conflictf("too many protected volumes: the limit is %d", maxDisks)
 	}
-	origin, data, err := s.survey(ctx, g)
+
+	dataNode, data, err := s.findPlainData(ctx, g)
 	if err != nil {
 		return r, err
 	}
-	if origin != "" && r.Writer != "" && origin != r.Writer {
+	if dataNode != "" && r.Writer != "" && dataNode != r.Writer {
 		return r, api.Conflictf("the new volumes of %s are on %s, but its disk is on %s",
-			g.label(), s.nameOf(origin), s.nameOf(r.Writer)).
-			WithHint("run `piccolo volume move %s %s` first", r.label(), s.nameOf(origin))
+			g.label(), s.nameOf(dataNode), s.nameOf(r.Writer)).
+			WithHint("run `piccolo volume move %s %s` first", r.label(), s.nameOf(dataNode))
 	}
+
 	next := r
 	next.Settings = settings
 	next.MaxLoss = maxLoss
 	next.Volumes = slices.Clone(r.Volumes)
 	next.resize(settings.size(r.Size, diskShare(data)))
 	if err := s.checkFit(ctx, g, r, next.Size, data); err != nil {
-		return r, failIfRefused(err, g.added()...)
+		return r, failIfRefused(err, g.newData()...)
 	}
+
 	if len(g.disks) == 0 {
-		err = s.choose(ctx, g, &next, origin)
+		err = s.placeNewDisk(ctx, g, &next, dataNode)
 	} else {
-		err = s.canGrow(ctx, r, next, g.pending...)
+		err = s.checkRoomToGrow(ctx, r, next, g.pending...)
 	}
-	if origin != "" {
-		err = failIfRefused(err, g.added()...)
+	if dataNode != "" {
+		err = failIfRefused(err, g.newData()...)
 	}
-	for _, d := range g.added() {
+
+	for _, d := range g.newData() {
 		v := Volume{Key: d.Key, Name: d.Name, Path: d.Path, Dir: d.Name + "-" + newID()[:6], Stage: Stopping}
 		next.Volumes = append(next.Volumes, v)
 	}
@@ -234,37 +242,38 @@ func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 
 func newID() string { return strings.ToLower(rand.Text()[:12]) }
 
-// survey returns the node that has plain data of the group, if any, and its size.
-func (s *Service) survey(ctx context.Context, g group) (origin string, data transfer.Space, err error) {
-	for _, d := range g.added() {
-		node, err := s.origin(g.app, d)
+// findPlainData returns the node that has the plain data of the group's new volumes, if any, and the size of that data.
+// It fails if several nodes have some, because only the writer can copy files to the disk.
+func (s *Service) findPlainData(ctx context.Context, g group) (dataNode string, data transfer.Space, err error) {
+	for _, d := range g.newData() {
+		node, err := s.plainDataNode(g.app, d)
 		if err != nil {
 			return "", data, err
 		} else if node == "" {
 			continue
 		}
-		u, err := s.measure(ctx, g.app, d, node)
+		u, err := s.measurePlainData(ctx, g.app, d, node)
 		if err != nil {
 			return "", data, err
 		}
 		if !u.Exists || u.Empty {
 			continue
 		}
-		if origin = cmp.Or(origin, node); origin != node {
+		if dataNode = cmp.Or(dataNode, node); dataNode != node {
 			return "", data, api.Conflictf("the volumes of %s are on different nodes", g.label()).
 				WithHint("move them to one with `piccolo volume move`")
 		}
 		data = data.Plus(u.Needs())
 	}
-	if origin == "" && len(g.disks) == 0 {
-		origin = s.enclosing(g)
+	if dataNode == "" && len(g.disks) == 0 {
+		dataNode = s.anonymousVolumeNode(g)
 	}
-	return origin, data, nil
+	return dataNode, data, nil
 }
 
-// enclosing returns the ID of a node on which one of the group's services has an anonymous volume that belongs on the
-// disk, or "". Only the writer can copy it there.
-func (s *Service) enclosing(g group) string {
+// anonymousVolumeNode returns the ID of a node on which one of the group's services has an anonymous volume that
+// belongs on the disk, or "". Only the writer can copy it there.
+func (s *Service) anonymousVolumeNode(g group) string {
 	for _, i := range s.h.Status().Placed(g.app.Name) {
 		belongs := func(target string) bool { return g.app.ProtectsPath(i.Service, target) }
 		inGroup := i.State != workload.StateLost && slices.Contains(g.services, i.Service)
@@ -275,29 +284,35 @@ func (s *Service) enclosing(g group) string {
 	return ""
 }
 
-// origin returns the ID of the node that may have plain data, or "" if none does.
-func (s *Service) origin(app workload.App, d workload.Data) (string, error) {
+// plainDataNode returns the ID of the node that may have plain data, or "" if none does. It fails if the data was on a
+// removed node, because the protected volume would silently start empty.
+func (s *Service) plainDataNode(app workload.App, d workload.Data) (string, error) {
 	if _, located := s.places.Location(d.Key); !located {
-		for _, left := range s.h.MissingData() {
-			_, had := left.Volumes[d.Volume]
-			slot := func(name string) bool { return slices.Contains(left.Slots, workload.SlotName(d.App, name, "1")) }
-			hadPath := d.Path != "" && slices.ContainsFunc(d.Services, slot)
+		for _, removed := range s.h.MissingData() {
+			_, had := removed.Volumes[d.Volume]
+			hadFirstSlot := func(name string) bool {
+				return slices.Contains(removed.Slots, workload.SlotName(d.App, name, "1"))
+			}
+			hadPath := d.Path != "" && slices.ContainsFunc(d.Services, hadFirstSlot)
 			if had || hadPath {
 				return "", api.Conflictf("volume %s/%s was on node %s, which has been removed",
-					d.App, d.Name, left.Name).
+					d.App, d.Name, removed.Name).
 					WithHint("bring the node back or restore the volume before you add copies")
 			}
 		}
 	}
+
 	if len(s.places.Nodes(d)) > 0 {
 		n, err := s.places.Where(d)
-		if err != nil && s.expects(func(id string) bool {
+		if err != nil && s.expectsNode(func(id string) bool {
 			return slices.Contains(s.places.Nodes(d), id)
 		}) {
 			err = temporary{err}
 		}
 		return n.ID, err
 	}
+
+	// No service has used the data yet, but a host path may already exist on the node of a pinned service.
 	if pin := app.Service(d.Services[0]).Placement.Node; d.Path != "" && pin != "" {
 		n, err := s.h.Cluster.Node(pin)
 		return n.ID, err
@@ -305,12 +320,14 @@ func (s *Service) origin(app workload.App, d workload.Data) (string, error) {
 	return "", nil
 }
 
-// measure returns the plain data's usage on a node, or an error if it cannot be converted.
-func (s *Service) measure(ctx context.Context, app workload.App, d workload.Data, node string) (transfer.Usage, error) {
+// measurePlainData returns the plain data's usage on a node, or an error if it cannot be converted.
+func (s *Service) measurePlainData(
+	ctx context.Context, app workload.App, d workload.Data, node string,
+) (transfer.Usage, error) {
 	u, err := transfer.On(s.h, node).Stat(ctx, transfer.PlaceOf(app, d))
 	switch {
 	case err != nil:
-		return u, s.reattaching(node, err)
+		return u, s.temporaryIfReattaching(node, err)
 	case u.File:
 		return u, api.Invalidf("%s is a single file, but only a directory can have copies", d.Path).
 			WithHint("mount its directory instead")
@@ -325,31 +342,34 @@ func (s *Service) measure(ctx context.Context, app workload.App, d workload.Data
 	return u, nil
 }
 
-// choose makes r the first record of a disk. Its writer is the origin of the data, if there is one.
-func (s *Service) choose(ctx context.Context, g group, r *Record, origin string) error {
+// placeNewDisk chooses the writer and the copies of a new disk, and makes r its first record. If dataNode has plain
+// data for the disk, it must be the first writer.
+func (s *Service) placeNewDisk(ctx context.Context, g group, r *Record, dataNode string) error {
 	need := 1 + r.Settings.Copies
-	if origin != "" {
-		if err := s.hasRoom(ctx, origin, r.footprint(), g.pending...); err != nil {
+	if dataNode != "" {
+		if err := s.checkRoom(ctx, dataNode, r.footprint(), g.pending...); err != nil {
 			return err
 		}
-		r.Writer = origin
+		r.Writer = dataNode
 		need--
 	}
-	nodes, err := s.spares(ctx, g, *r, need)
+	nodes, err := s.nodesForCopies(ctx, g, *r, need)
 	if err != nil {
 		return err
 	}
-	if origin == "" {
+
+	if dataNode == "" {
 		r.Writer = nodes[0]
-	} else if order := s.candidates(g); len(order) > 0 && order[0] != origin {
-		eitherCritical := s.critical(origin) || s.critical(order[0])
-		if eitherCritical && slices.Contains(nodes, order[0]) && s.enclosing(g) == "" {
+	} else if order := s.candidates(g); len(order) > 0 && order[0] != dataNode {
+		eitherCritical := s.neededForQuorum(dataNode) || s.neededForQuorum(order[0])
+		if eitherCritical && slices.Contains(nodes, order[0]) && s.anonymousVolumeNode(g) == "" {
 			r.Target = order[0] // the writer moves once the data has been copied
 		}
 	}
+
 	f := s.facts(*r)
-	if r.Target != "" && !s.critical(r.Target) { // one more copy replaces the origin after the move
-		nodes, _ = s.spares(ctx, g, *r, need+1)
+	if r.Target != "" && !s.neededForQuorum(r.Target) { // one more copy replaces the origin after the move
+		nodes, _ = s.nodesForCopies(ctx, g, *r, need+1)
 		f.Copies++
 	}
 	f.Spare = nodes
@@ -358,26 +378,28 @@ func (s *Service) choose(ctx context.Context, g group, r *Record, origin string)
 	return nil
 }
 
-// candidates returns the nodes that can run the group's services, in the order of arrange and then of spread.
+// candidates returns the nodes that can run the group's services, best first: see orderByQuorumRisk and, for equal
+// nodes, orderByLoad.
 func (s *Service) candidates(g group) []string {
 	settings, _ := g.settings()
-	others := slices.DeleteFunc(s.promised(g.pending), g.has)
-	return arrange(spread(s.h.Candidates(g.app, g.services), others), s.critical, settings.Copies)
+	others := slices.DeleteFunc(s.disksWithPending(g.pending), g.hasDisk)
+	return orderByQuorumRisk(orderByLoad(s.h.Candidates(g.app, g.services), others), s.neededForQuorum, settings.Copies)
 }
 
-// critical reports whether the masters lose their quorum with this node.
-func (s *Service) critical(id string) bool {
+// neededForQuorum reports whether the masters lose their quorum with this node.
+func (s *Service) neededForQuorum(id string) bool {
 	voters := slices.DeleteFunc(s.h.Cluster.Nodes(), func(n topology.Node) bool { return n.Seat != topology.SeatVoter })
 	return len(voters) < 3 && slices.ContainsFunc(voters, func(n topology.Node) bool { return n.ID == id })
 }
 
-// spares returns the best n nodes that could take a copy of r. If there are fewer, it returns them with an error.
-func (s *Service) spares(ctx context.Context, g group, r Record, n int) (found []string, err error) {
+// nodesForCopies returns the best n nodes that could take a copy of r. If there are fewer, it returns them with an
+// error.
+func (s *Service) nodesForCopies(ctx context.Context, g group, r Record, n int) (found []string, err error) {
 	for _, id := range s.candidates(g) {
 		if len(found) >= n || slices.Contains(r.Nodes(), id) || r.Deleting(id) {
 			continue
 		}
-		if refusal := s.hasRoom(ctx, id, r.footprint(), g.pending...); refusal != nil {
+		if refusal := s.checkRoom(ctx, id, r.footprint(), g.pending...); refusal != nil {
 			err = cmp.Or(err, refusal)
 		} else {
 			found = append(found, id)
@@ -386,19 +408,21 @@ func (s *Service) spares(ctx context.Context, g group, r Record, n int) (found [
 	if len(found) >= n {
 		return found, nil
 	}
-	few := api.Conflictf("volume %s needs %d nodes that can run %s, but too few are available",
+
+	// Explain the shortage with the first node's refusal. It is temporary if another node is expected back.
+	tooFew := api.Conflictf("volume %s needs %d nodes that can run %s, but too few are available",
 		g.label(), 1+r.Settings.Copies, strings.Join(g.services, ", ")).
 		WithHint("add a node or lower copies; each node must be Ready and satisfy the pin, constraints, " +
 			"devices and reservations")
 	if cause, ok := errors.AsType[*api.Error](err); ok {
-		few.Hint = cmp.Or(cause.Hint, few.Hint)
+		tooFew.Hint = cmp.Or(cause.Hint, tooFew.Hint)
 	}
 	if err = cmp.Or(err, topology.Understood(s.h.Cluster.Nodes(), workload.FeatureFormat, "copies")); err != nil {
-		few.Message += ": " + strings.TrimSuffix(err.Error(), " ("+few.Hint+")")
+		tooFew.Message += ": " + strings.TrimSuffix(err.Error(), " ("+tooFew.Hint+")")
 	}
 	unused := func(id string) bool { return !slices.Contains(found, id) && !slices.Contains(r.Nodes(), id) }
-	if isTemporary(err) || s.expects(unused) {
-		return found, temporary{few}
+	if isTemporary(err) || s.expectsNode(unused) {
+		return found, temporary{tooFew}
 	}
-	return found, few
+	return found, tooFew
 }

@@ -7,8 +7,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// needs reports whether one of the group's services must stay with a plain host path.
-func (g group) needs(k workload.KeptPath) bool {
+// needsPath reports whether one of the group's services must stay with a plain host path.
+func (g group) needsPath(k workload.KeptPath) bool {
 	if k.App != g.app.Name || !slices.Contains(g.services, k.Service) || g.app.Protections[k.Path].Copies != nil {
 		return false
 	}
@@ -16,15 +16,15 @@ func (g group) needs(k workload.KeptPath) bool {
 	return !service.Placement.Floating && slices.Contains(service.Spec.WrittenPaths(), k.Path)
 }
 
-// anchor returns the Ready node that a disk must return to, or "". A service that also writes to a plain host path
-// cannot follow its disk, so it is down until then.
-func (s *Service) anchor(g group, r Record) string {
+// hostPathNode returns the Ready node that a disk must return to, or "". A service that also writes to a plain host
+// path cannot follow its disk, so it is down until then.
+func (s *Service) hostPathNode(g group, r Record) string {
 	paths := s.h.Status().Paths()
-	if slices.ContainsFunc(paths[r.Writer].Paths, g.needs) {
+	if slices.ContainsFunc(paths[r.Writer].Paths, g.needsPath) {
 		return ""
 	}
 	for _, n := range s.h.Cluster.Nodes() {
-		if n.Status == topology.StatusReady && slices.ContainsFunc(paths[n.ID].Paths, g.needs) {
+		if n.Status == topology.StatusReady && slices.ContainsFunc(paths[n.ID].Paths, g.needsPath) {
 			return n.ID
 		}
 	}

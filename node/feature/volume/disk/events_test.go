@@ -21,7 +21,7 @@ func TestLimitedOperatorSeesFailover(t *testing.T) {
 	old := Record{state.Record{App: "shop", Version: 1, Epoch: 1, Writer: c.Join("board").ID}, Contents{Volumes: []Volume{{Name: "db"}}}}
 	next := old
 	next.Epoch, next.Writer = 2, c.Main.ID
-	s.announce(old, next)
+	s.emitEvents(old, next)
 
 	for app, want := range map[string]bool{"shop": true, "blog": false} {
 		events, err := api.ListEvents.Call(t.Context(), c.As(auth.RoleOperator, app), api.EventsRequest{EventQuery: api.EventQuery{App: "shop"}})

@@ -19,8 +19,8 @@ func isTemporary(err error) bool {
 	return errors.As(err, new(temporary))
 }
 
-// reattaching marks the error of a call to a node as temporary if the node is between two sessions.
-func (s *Service) reattaching(id string, err error) error {
+// temporaryIfReattaching marks the error of a call to a node as temporary if the node is between two sessions.
+func (s *Service) temporaryIfReattaching(id string, err error) error {
 	n, unknown := s.h.Cluster.Node(id)
 	if !errors.Is(err, sessions.ErrNotAttached) || unknown != nil {
 		return err
@@ -31,8 +31,8 @@ func (s *Service) reattaching(id string, err error) error {
 	return err
 }
 
-// expects reports whether any of the matching nodes is expected.
-func (s *Service) expects(match func(id string) bool) bool {
+// expectsNode reports whether any of the matching nodes should be available soon: see master.Expected.
+func (s *Service) expectsNode(match func(id string) bool) bool {
 	return slices.ContainsFunc(s.h.Cluster.Nodes(), func(n topology.Node) bool {
 		return match(n.ID) && master.Expected(n, s.h.Now())
 	})

@@ -39,7 +39,7 @@ func (s *Service) checkFit(ctx context.Context, g group, r Record, size int64, d
 		// No volume has this name, so the node reads no directories.
 		u, err := transfer.On(s.h, r.Writer).Stat(ctx, transfer.Place{Path: r.Path(Volume{Dir: ".unused"})})
 		if err != nil {
-			return s.reattaching(r.Writer, err)
+			return s.temporaryIfReattaching(r.Writer, err)
 		}
 		free := transfer.Space{Bytes: u.Free}
 		if u.FreeFiles != nil { // otherwise the node has not counted the data's files either
@@ -52,6 +52,6 @@ func (s *Service) checkFit(ctx context.Context, g group, r Record, size int64, d
 	}
 	advised := need * 3 / 2 // so that the volume does not begin nearly full
 	return api.Invalidf("volume %s/%s has %s, which does not fit a size of %s",
-		g.app.Name, g.added()[0].Name, data, op.Bytes(size)).
+		g.app.Name, g.newData()[0].Name, data, op.Bytes(size)).
 		WithHint("a disk holds one file for each 16 KiB of its size; set `size: %dMiB`, or remove size", advised>>20)
 }

@@ -89,8 +89,8 @@ func (s *Service) expectedNodes(g group) (nodes []string) {
 	settings, _ := g.settings()
 	if len(g.disks) > 0 {
 		nodes = slices.Clone(g.disks[0].Nodes())
-	} else if origin, _ := s.origin(g.app, g.data[0]); origin != "" && len(candidates) > 0 {
-		movesAway := settings.Copies > 0 && (s.critical(origin) || s.critical(candidates[0]))
+	} else if origin, _ := s.plainDataNode(g.app, g.data[0]); origin != "" && len(candidates) > 0 {
+		movesAway := settings.Copies > 0 && (s.neededForQuorum(origin) || s.neededForQuorum(candidates[0]))
 		if !movesAway {
 			nodes = []string{origin}
 		}

@@ -243,7 +243,8 @@ func alert(kind string, severity workload.Severity, app, id, message, hint strin
 	return workload.Alert{ID: id, Kind: kind, App: app, Severity: severity, Message: message, Hint: hint}
 }
 
-func (s *Service) blocked() (list []workload.Alert) {
+// blockedAlerts returns an alert for each disk that its services cannot use.
+func (s *Service) blockedAlerts() (list []workload.Alert) {
 	for _, r := range s.All() {
 		if info := s.Info(r); info.State == StateBlocked {
 			message := fmt.Sprintf("volume %s is blocked: %s", r.label(), info.Problem)
@@ -253,7 +254,8 @@ func (s *Service) blocked() (list []workload.Alert) {
 	return list
 }
 
-func (s *Service) warnings() (list []workload.Alert) {
+// troubleAlerts returns the alerts about disks that are unprotected, damaged or filling up, and about failed tasks.
+func (s *Service) troubleAlerts() (list []workload.Alert) {
 	for _, r := range s.All() {
 		show := fmt.Sprintf("run `piccolo volume show %s`", r.label())
 		writer := s.Status(r.Writer, r.ID)
@@ -284,6 +286,7 @@ func (s *Service) warnings() (list []workload.Alert) {
 			list = append(list, alert(kind, severity, r.App, r.ID, message, hint))
 		}
 	}
+
 	setbacks := s.currentSetbacks()
 	for _, task := range slices.Sorted(maps.Keys(setbacks)) {
 		failed := setbacks[task]
@@ -294,8 +297,8 @@ func (s *Service) warnings() (list []workload.Alert) {
 	return list
 }
 
-// announce adds the events for a change of a record.
-func (s *Service) announce(old, r Record) {
+// emitEvents adds the events for a change of a record.
+func (s *Service) emitEvents(old, r Record) {
 	event := func(kind, node, format string, args ...any) {
 		s.h.Event(workload.Event{
 			Kind: kind, Node: s.nameOf(node), App: r.App,

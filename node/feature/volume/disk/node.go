@@ -31,7 +31,7 @@ type report struct {
 	Starting bool           `json:"starting,omitempty"`
 	Disks    []state.Status `json:"disks,omitempty"`
 	// Contents repeats the plan's, by disk ID. Restored masters may have older contents, or none.
-	Contents map[string]owned `json:"contents,omitempty"`
+	Contents map[string]versionedContents `json:"contents,omitempty"`
 	// Stored lists the IDs of all disks in the data directory, including those from before the node joined again.
 	Stored []string `json:"stored,omitempty"`
 }
@@ -39,11 +39,11 @@ type report struct {
 // planned is one disk in a node's plan.
 type planned struct {
 	server.Disk
-	Contents owned `json:"contents"`
+	Contents versionedContents `json:"contents"`
 }
 
-// owned is a disk's Contents at a Version of its record.
-type owned struct {
+// versionedContents is a disk's Contents at a Version of its record.
+type versionedContents struct {
 	App     string `json:"app"`
 	Version uint64 `json:"version"`
 	Contents
@@ -59,7 +59,7 @@ type reporter struct {
 func (r *reporter) update(change func(*report)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.last.Stored = stored(r.node.DataDir)
+	r.last.Stored = storedDiskIDs(r.node.DataDir)
 	change(&r.last)
 	if len(r.last.Stored)+len(r.last.Disks) > 0 {
 		r.node.Report(name, r.last)
@@ -97,6 +97,7 @@ func ServeNode(n *feature.Node) *server.Client {
 		},
 	})
 	n.Go(client.Run)
+
 	var own []planned // the agent passes one plan at a time
 	apply := func(plan json.RawMessage, contested bool) {
 		var list []planned
@@ -105,16 +106,17 @@ func ServeNode(n *feature.Node) *server.Client {
 			return
 		}
 		if contested {
-			list = reconcile(own, list)
+			list = mergeContestedPlan(own, list)
 		} else {
 			own = list
 		}
 		var disks []server.Disk
 		reporter.update(func(r *report) {
-			contents := map[string]owned{}
+			contents := map[string]versionedContents{}
 			for _, p := range list {
 				disks = append(disks, p.Disk)
 				contents[p.Record.ID] = p.Contents
+				// Restored masters may send older contents, and learn the newer ones from this report.
 				if had := r.Contents[p.Record.ID]; p.Record.Asking != 0 && had.Version > p.Contents.Version {
 					contents[p.Record.ID] = had
 				}
@@ -125,6 +127,7 @@ func ServeNode(n *feature.Node) *server.Client {
 	}
 	n.OnPlan(name, func(plan json.RawMessage) { apply(plan, false) })
 	n.OnContestedPlan(name, func(plan json.RawMessage) { apply(plan, true) })
+
 	n.Handle(name, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) (err error) {
 		var q question
 		if err := json.Unmarshal(request, &q); err != nil {
@@ -146,9 +149,9 @@ func ServeNode(n *feature.Node) *server.Client {
 	return client
 }
 
-// reconcile returns the disks of a node that keeps its own plan. It answers the masters' questions and follows their
-// records, which build on its answers. It neither adds, fills nor deletes a disk for them.
-func reconcile(own, contested []planned) []planned {
+// mergeContestedPlan returns the disks of a node that keeps its own plan. It answers the masters' questions and follows
+// their records, which build on its answers. It neither adds, fills nor deletes a disk for them.
+func mergeContestedPlan(own, contested []planned) []planned {
 	list := slices.Clone(own)
 	for _, p := range contested {
 		asking := p.Record.Asking != 0
@@ -186,7 +189,8 @@ func auditUnblocked(n *feature.Node, before report, statuses []state.Status) {
 	}
 }
 
-func stored(dataDir string) (ids []string) {
+// storedDiskIDs returns the IDs of the disks that have a directory on this node.
+func storedDiskIDs(dataDir string) (ids []string) {
 	entries, _ := os.ReadDir(server.DiskDir(dataDir, "")) // the directory is usually missing
 	for _, e := range entries {
 		ids = append(ids, e.Name())

@@ -27,7 +27,7 @@ func TestContestedPlanNeitherAddsNorDeletesDisks(t *testing.T) {
 		"new disk":                    {nil, newer, nil},
 		"copy that a restart deletes": {removal, newer, removal},
 	} {
-		if got := reconcile(c.own, c.contested); !reflect.DeepEqual(got, c.want) {
+		if got := mergeContestedPlan(c.own, c.contested); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got disks %+v, want %+v", name, got, c.want)
 		}
 	}

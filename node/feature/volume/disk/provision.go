@@ -46,6 +46,7 @@ type pass struct {
 func (s *Service) provision(ctx context.Context, w records.Writer) time.Duration {
 	p := &pass{Service: s, ctx: ctx, w: w, before: s.currentSetbacks(), failed: map[string]setback{}}
 	p.stillTroubled = map[attempt]time.Time{}
+
 	mounted := map[string]bool{}
 	for _, app := range s.h.Apps() {
 		disks := s.All()
@@ -53,27 +54,29 @@ func (s *Service) provision(ctx context.Context, w records.Writer) time.Duration
 			continue
 		}
 		for _, g := range groups(app, disks) {
-			p.group(g)
+			p.provisionGroup(g)
 		}
 		for _, d := range app.Data() {
 			mounted[d.Key] = true
-			if r, ok := s.Of(d.Key); ok && r.App == app.Name && r.Verified(s.cluster()) {
+			if r, ok := s.Of(d.Key); ok && r.App == app.Name && r.Verified(s.clusterEpoch()) {
 				p.try(app, r.App+"/"+d.Name, "convert", func() error { return p.convert(r, app, d) })
 				p.watchFill(r, app, d)
 			}
 		}
 	}
+
 	for _, r := range s.All() {
 		// A conversion that no app waits for would block its disk. Its original is untouched.
 		needed := func(v Volume) bool { return v.onDisk() || mounted[v.Key] }
 		abandoned := slices.DeleteFunc(slices.Clone(r.Volumes), needed)
-		if len(abandoned) > 0 && r.Verified(s.cluster()) && p.abandon(r, abandoned...) != nil {
+		if len(abandoned) > 0 && r.Verified(s.clusterEpoch()) && p.abandon(r, abandoned...) != nil {
 			p.again = loop.Earlier(p.again, retryDelay)
 		}
 		if len(abandoned) == 0 && !slices.ContainsFunc(r.Volumes, func(v Volume) bool { return mounted[v.Key] }) {
-			p.keepCopies(r)
+			p.replaceCopiesOfUnused(r)
 		}
 	}
+
 	s.troubledSince = p.stillTroubled
 	s.mu.Lock()
 	s.setbacks = p.failed
@@ -92,7 +95,8 @@ func (s *Service) currentSetbacks() map[string]setback {
 	return s.setbacks
 }
 
-// try runs a task, unless it failed recently.
+// try runs a task, unless it failed recently. A conflict in the store or a temporary refusal is retried after
+// retryDelay. Any other error becomes a setback, which is shown to the user and retried after probeDelay.
 func (p *pass) try(app workload.App, volume, verb string, task func() error) {
 	key := verb + " volume " + volume
 	last := p.before[key]
@@ -138,13 +142,15 @@ func (p *pass) abandon(r Record, volumes ...Volume) error {
 	return p.commit(p.ctx, p.w, row, r.edit(func(r *Record) { r.drop(volumes...) }))
 }
 
-func (p *pass) group(g group) {
+// provisionGroup creates the disk of a group. For an existing one, it applies the app's settings, adds missing copies,
+// grows the disk, and moves its writer if the services cannot stay on that node.
+func (p *pass) provisionGroup(g group) {
 	if len(g.disks) == 0 {
 		p.try(g.app, g.label(), "protect", func() error {
-			if ok, err := p.prefetched(g.app, g.added()...); !ok {
+			if ok, err := p.prefetched(g.app, g.newData()...); !ok {
 				return err
 			}
-			r, err := p.prepare(p.ctx, g)
+			r, err := p.desiredRecord(p.ctx, g)
 			if err != nil {
 				return err
 			}
@@ -152,8 +158,9 @@ func (p *pass) group(g group) {
 		})
 		return
 	}
+
 	r := g.disks[0]
-	if !r.Verified(p.cluster()) || r.Successor != "" { // a change would delay the failover
+	if !r.Verified(p.clusterEpoch()) || r.Successor != "" { // a change would delay the failover
 		return
 	}
 	f := p.facts(r)
@@ -164,7 +171,8 @@ func (p *pass) group(g group) {
 	if err != nil || writer.Lost() {
 		return
 	}
-	p.try(g.app, g.label(), "change", func() error { return p.amend(g) })
+
+	p.try(g.app, g.label(), "change", func() error { return p.applyGroupChanges(g) })
 	missing, wait := state.Missing(r.Record, f)
 	p.again = loop.Earlier(p.again, wait)
 	if missing > 0 {
@@ -173,14 +181,15 @@ func (p *pass) group(g group) {
 	if s := f.Nodes[r.Writer].Status; s.NearlyFull && s.Capacity == r.Size && r.Settings.Quota == 0 {
 		p.try(g.app, g.label(), "grow", func() error { return p.grow(r) })
 	}
-	if to := p.anchor(g, r); to != "" && r.Target == "" {
+
+	if to := p.hostPathNode(g, r); to != "" && r.Target == "" {
 		p.try(g.app, g.label(), "move", func() error { return p.edit(r.ID, func(r *Record) { r.Target = to }) })
 		return
 	}
-	leaving := writer.Status == topology.StatusMaintenance || writer.Status == topology.StatusTerminating
-	if leaving && r.Target == "" {
+	draining := writer.Status == topology.StatusMaintenance || writer.Status == topology.StatusTerminating
+	if draining && r.Target == "" {
 		p.try(g.app, g.label(), "move", func() error {
-			to, err := p.destination(p.ctx, g, r)
+			to, err := p.chooseMoveTarget(p.ctx, g, r)
 			if err != nil {
 				return err
 			}
@@ -210,13 +219,13 @@ func (p *pass) prefetched(app workload.App, data ...workload.Data) (bool, error)
 	return true, nil
 }
 
-// amend gives an existing disk the group's settings and new volumes.
-func (p *pass) amend(g group) error {
-	if ok, err := p.prefetched(g.app, g.added()...); !ok {
+// applyGroupChanges gives an existing disk the group's settings and new volumes.
+func (p *pass) applyGroupChanges(g group) error {
+	if ok, err := p.prefetched(g.app, g.newData()...); !ok {
 		return err
 	}
 	r := g.disks[0]
-	next, err := p.prepare(p.ctx, g)
+	next, err := p.desiredRecord(p.ctx, g)
 	unchanged := next.Settings == r.Settings && next.MaxLoss == r.MaxLoss && len(next.Volumes) == len(r.Volumes)
 	if err != nil || unchanged {
 		return err
@@ -230,23 +239,24 @@ func (p *pass) amend(g group) error {
 	})
 }
 
+// addCopies adds as many of the missing copies as there are suitable nodes. It fails if there is none.
 func (p *pass) addCopies(g group, r Record, missing int) error {
-	spare, few := p.spares(p.ctx, g, r, missing)
+	spare, few := p.nodesForCopies(p.ctx, g, r, missing)
 	if len(spare) == 0 {
 		return few
 	}
-	return p.copyTo(r, spare...)
+	return p.addCopiesOn(r, spare...)
 }
 
-// keepCopies replaces a lost copy of a disk that no app mounts. The app's constraints are unknown, so the new node must
-// have all labels of the writer.
-func (p *pass) keepCopies(r Record) {
+// replaceCopiesOfUnused replaces a lost copy of a disk that no app mounts. The app's constraints are unknown, so the
+// new node must have all labels of the writer.
+func (p *pass) replaceCopiesOfUnused(r Record) {
 	writer, err := p.h.Cluster.Node(r.Writer)
 	if err != nil || writer.Lost() {
 		return
 	}
 	serving := !r.Deleted() && r.Phase == state.Serving && r.Successor == ""
-	if !serving || !r.Verified(p.cluster()) {
+	if !serving || !r.Verified(p.clusterEpoch()) {
 		return
 	}
 	missing, wait := state.Missing(r.Record, p.facts(r))
@@ -265,19 +275,20 @@ func (p *pass) keepCopies(r Record) {
 			if !fits {
 				continue
 			}
-			if refusal = p.hasRoom(p.ctx, n.ID, r.footprint()); refusal == nil {
-				return p.copyTo(r, n.ID)
+			if refusal = p.checkRoom(p.ctx, n.ID, r.footprint()); refusal == nil {
+				return p.addCopiesOn(r, n.ID)
 			}
 		}
 		return refusal // without a node, VolumeUnprotected says enough
 	})
 }
 
-func (p *pass) copyTo(r Record, spare ...string) error {
+// addCopiesOn offers nodes to state.Step, which adds as many of them as the disk needs.
+func (p *pass) addCopiesOn(r Record, spare ...string) error {
 	return p.update(p.ctx, p.w, r.ID, func(r Record) (Record, error) {
 		f := p.facts(r)
 		f.Spare = spare
-		f.InUse = true // lead decides the rest
+		f.InUse = true // stepDisks decides the rest
 		r.Record, _ = state.Step(r.Record, f)
 		return r, nil
 	})
@@ -287,30 +298,34 @@ func (p *pass) copyTo(r Record, spare ...string) error {
 func (p *pass) grow(r Record) error {
 	next := r
 	next.resize(r.Settings.size(r.Size, r.Size/4))
-	if err := p.canGrow(p.ctx, r, next); err != nil {
+	if err := p.checkRoomToGrow(p.ctx, r, next); err != nil {
 		return err
 	}
 	return p.edit(r.ID, func(r *Record) { r.resize(max(r.Size, next.Size)) })
 }
 
 // convert takes the next step of converting a volume, in either direction.
+//
+// A plain volume passes through Stopping and Filling to Settled, and its original is then set aside. On the way back,
+// it is Leaving until a background copy has finished. Either source stays untouched until its copy is complete, so the
+// app may change its mind at any stage.
 func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
 	v, _ := r.Volume(d.Key)
 	writer := p.Status(r.Writer, r.ID)
-	wanted := d.Protection.Copies != nil
+	wantsCopies := d.Protection.Copies != nil
 	switch done := p.leaving[v.Dir]; {
-	case len(done) > 0:
+	case len(done) > 0: // the background copy has finished
 		delete(p.leaving, v.Dir)
 		return <-done
 	case done != nil: // the volume must not change while it is copied
 		return nil
-	case !v.onDisk() && !wanted, v.Stage == Filling && v.Origin != r.Writer:
+	case !v.onDisk() && !wantsCopies, v.Stage == Filling && v.Origin != r.Writer:
 		return p.abandon(r, v)
 	case v.Stage == Stopping && len(p.h.Users(d.Key)) == 0:
-		return p.fill(r, v, app, d)
-	case v.Stage == Leaving && wanted:
+		return p.startFilling(r, v, app, d)
+	case v.Stage == Leaving && wantsCopies:
 		v.Stage = Settled
-	case v.Stage == Settled && !wanted:
+	case v.Stage == Settled && !wantsCopies:
 		if ok, err := p.prefetched(app, d); !ok {
 			return err
 		}
@@ -327,30 +342,30 @@ func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
 		done := make(chan error, 1)
 		p.leaving[v.Dir] = done
 		go func() { // ends with the term
-			done <- p.leave(r, v, app, d)
+			done <- p.convertToPlain(r, v, app, d)
 			p.h.Changed()
 		}()
 		return nil
 	default:
 		return nil
 	}
-	return p.edit(r.ID, func(r *Record) { r.set(v) })
+	return p.edit(r.ID, func(r *Record) { r.setVolume(v) })
 }
 
-// fill tells the writer to copy the plain data, which is no longer in use.
-func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error {
+// startFilling tells the writer to copy the plain data, which is no longer in use.
+func (p *pass) startFilling(r Record, v Volume, app workload.App, d workload.Data) error {
 	lock, err := p.places.TryLock(p.ctx, d.Key) // waits for a move or an import to end
 	if err != nil {
 		return err
 	}
 	defer lock.Release()
-	node, err := p.origin(app, d)
+	node, err := p.plainDataNode(app, d)
 	if err != nil {
 		return err
 	}
-	u, err := p.measure(lock.Context(), app, d, cmp.Or(node, r.Writer))
+	u, err := p.measurePlainData(lock.Context(), app, d, cmp.Or(node, r.Writer))
 	if err == nil && !u.Exists && app.FirstContents(d.Path) != "" {
-		u, err = p.fromProject(lock.Context(), app, d, cmp.Or(node, r.Writer))
+		u, err = p.createFromProject(lock.Context(), app, d, cmp.Or(node, r.Writer))
 	}
 	elsewhere := node != "" && node != r.Writer
 	switch {
@@ -365,11 +380,11 @@ func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error
 	}
 	v.Stage = Filling
 	v.Origin = r.Writer
-	return p.edit(r.ID, func(r *Record) { r.set(v) })
+	return p.edit(r.ID, func(r *Record) { r.setVolume(v) })
 }
 
-// fromProject creates the plain data of a new project directory, which is then converted like any other.
-func (p *pass) fromProject(
+// createFromProject creates the plain data of a new project directory, which is then converted like any other.
+func (p *pass) createFromProject(
 	ctx context.Context, app workload.App, d workload.Data, node string,
 ) (transfer.Usage, error) {
 	secret, err := p.h.File(workload.KindSecret, app.FirstContents(d.Path))
@@ -379,7 +394,7 @@ func (p *pass) fromProject(
 	if err != nil {
 		return transfer.Usage{}, err
 	}
-	return p.measure(ctx, app, d, node)
+	return p.measurePlainData(ctx, app, d, node)
 }
 
 // setAside renames the original of a converted volume, so that nothing mistakes it for current data.
@@ -404,14 +419,15 @@ func (p *pass) setAside(v Volume, app workload.App, d workload.Data) error {
 	return nil
 }
 
-// leave copies a volume back to its plain place on the writer's node, and only then drops it from the disk.
-func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) error {
+// convertToPlain copies a volume back to its plain place on the writer's node, and only then drops it from the disk.
+func (p *pass) convertToPlain(r Record, v Volume, app workload.App, d workload.Data) error {
 	lock, err := p.places.TryLock(p.ctx, d.Key)
 	if err != nil {
 		return err
 	}
 	defer lock.Release()
 	ctx := lock.Context()
+
 	node := transfer.On(p.h, r.Writer)
 	usage, err := node.Stat(ctx, transfer.Place{Path: r.Path(v)})
 	if err != nil {
@@ -434,6 +450,7 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 	if err := lock.Set(r.Writer, d); err != nil {
 		return err
 	}
+
 	facts := leavingFacts{
 		hasSnapshots: slices.ContainsFunc(r.Nodes(), func(id string) bool { return p.Status(id, r.ID).Keeps }),
 		hasKeptFiles: len(usage.Kept) > 0,
@@ -453,6 +470,7 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 		}
 		return nil
 	})
+
 	switch {
 	case err != nil:
 		return err

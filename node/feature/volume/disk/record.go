@@ -106,8 +106,8 @@ func (r Record) edit(change func(*Record)) Record {
 	return next
 }
 
-// set replaces the volume that has v's key.
-func (r *Record) set(v Volume) {
+// setVolume replaces the volume that has v's key.
+func (r *Record) setVolume(v Volume) {
 	if i := slices.IndexFunc(r.Volumes, func(old Volume) bool { return old.Key == v.Key }); i >= 0 {
 		r.Volumes[i] = v
 	}
@@ -162,7 +162,7 @@ func groups(app workload.App, disks []Record) []group {
 		}
 		var apart []group
 		for _, other := range all {
-			if other.touches(g) {
+			if other.mustShareDisk(g) {
 				g = other.join(g)
 			} else {
 				apart = append(apart, other)
@@ -173,26 +173,27 @@ func groups(app workload.App, disks []Record) []group {
 	return all
 }
 
-func (g group) has(r Record) bool {
+func (g group) hasDisk(r Record) bool {
 	return slices.ContainsFunc(g.disks, func(other Record) bool { return other.ID == r.ID })
 }
 
-func (g group) touches(other group) bool {
+// mustShareDisk reports whether two groups have a service or a disk in common.
+func (g group) mustShareDisk(other group) bool {
 	shared := func(name string) bool { return slices.Contains(g.services, name) }
-	return slices.ContainsFunc(other.services, shared) || slices.ContainsFunc(other.disks, g.has)
+	return slices.ContainsFunc(other.services, shared) || slices.ContainsFunc(other.disks, g.hasDisk)
 }
 
 func (g group) join(other group) group {
 	g.data = slices.Concat(g.data, other.data)
 	g.services = slices.Compact(slices.Sorted(slices.Values(slices.Concat(g.services, other.services))))
-	g.disks = slices.Concat(g.disks, slices.DeleteFunc(slices.Clone(other.disks), g.has))
+	g.disks = slices.Concat(g.disks, slices.DeleteFunc(slices.Clone(other.disks), g.hasDisk))
 	return g
 }
 
 func (g group) label() string { return g.app.Name + "/" + g.data[0].Name }
 
-// added returns the data that is on no disk yet.
-func (g group) added() []workload.Data {
+// newData returns the data that is on no disk yet.
+func (g group) newData() []workload.Data {
 	return slices.DeleteFunc(slices.Clone(g.data), func(d workload.Data) bool {
 		return slices.ContainsFunc(g.disks, func(r Record) bool {
 			_, ok := r.Volume(d.Key)
@@ -231,7 +232,8 @@ const (
 	retryDelay, probeDelay = time.Second, 15 * time.Second
 )
 
-// size returns the size of a disk that is now have bytes large, or 0, and gains data of the given size.
+// size returns the size of a disk that is now have bytes large, or 0, and gains data of the given size. Without a
+// quota, it leaves as much room again as the data takes. A disk never shrinks.
 func (s Settings) size(have, data int64) int64 {
 	size := cmp.Or(s.Quota, have+2*data)
 	if s.Quota == 0 && have == 0 {
@@ -246,10 +248,11 @@ func (r *Record) resize(size int64) {
 	r.History = cmp.Or(r.Settings.History, 2*size)
 }
 
-// arrange orders candidates so that the first is the best writer and the next ones the best copies. Nodes whose loss
-// would also stop the masters come last, because no failover could follow it. If the disk needs such a node anyway,
-// that node is the writer: its loss then stops the service in either role, and the loss of a copy only stalls it.
-func arrange(candidates []string, critical func(id string) bool, copies int) []string {
+// orderByQuorumRisk orders candidates so that the first is the best writer and the next ones the best copies. Nodes
+// whose loss would also stop the masters come last, because no failover could follow it. If the disk needs such a node
+// anyway, that node is the writer: its loss then stops the service in either role, and the loss of a copy only stalls
+// it.
+func orderByQuorumRisk(candidates []string, critical func(id string) bool, copies int) []string {
 	others := slices.DeleteFunc(slices.Clone(candidates), critical)
 	masters := slices.DeleteFunc(slices.Clone(candidates), func(id string) bool { return !critical(id) })
 	if len(others) > copies || len(masters) == 0 {

@@ -73,7 +73,7 @@ func TestImpossibleGroupsAreRefusedWithoutAskingNodes(t *testing.T) {
 		"separate disks": groups(appOf("a b"), []Record{diskOf("a"), diskOf("b")})[0],
 		"cannot shrink":  groups(shrunk, []Record{large})[0],
 	} {
-		if _, err := new(Service).prepare(t.Context(), g); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := new(Service).desiredRecord(t.Context(), g); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
@@ -92,7 +92,7 @@ func TestCriticalMasterIsUsedLastOrAsTheWriter(t *testing.T) {
 		{"master a", 0, "a master"},
 		{"a", 1, "a"},
 	} {
-		if got := strings.Join(arrange(strings.Fields(c.candidates), master, c.copies), " "); got != c.want {
+		if got := strings.Join(orderByQuorumRisk(strings.Fields(c.candidates), master, c.copies), " "); got != c.want {
 			t.Errorf("%d copies on %s: got %s, want %s", c.copies, c.candidates, got, c.want)
 		}
 	}

@@ -16,7 +16,7 @@ func (s *Service) hasNeededFiles(r Record, node string) bool {
 		return false
 	}
 	writer, err := s.h.Cluster.Node(r.Writer)
-	return err != nil || writer.Lost() || s.Status(r.Writer, r.ID).Failed || !r.Verified(s.cluster())
+	return err != nil || writer.Lost() || s.Status(r.Writer, r.ID).Failed || !r.Verified(s.clusterEpoch())
 }
 
 // canTakeOver is state.MayTakeOver, extended to the nodes that the record does not name.

@@ -44,8 +44,8 @@ func (s *Service) Repair(ctx context.Context, r Record) error {
 	return err
 }
 
-// repaired returns an alert for each repair whose snapshot the user has not removed yet.
-func (s *Service) repaired() (list []workload.Alert) {
+// repairAlerts returns an alert for each repair whose snapshot the user has not removed yet.
+func (s *Service) repairAlerts() (list []workload.Alert) {
 	for _, r := range s.All() {
 		for _, id := range r.Nodes() {
 			if status := s.Status(id, r.ID); status.Repaired != "" && !status.Corrupt {

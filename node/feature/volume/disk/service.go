@@ -28,8 +28,8 @@ type Service struct {
 	h       *feature.Host
 	places  *place.Service
 	records *records.Set[Record]
-	// seen holds the time at which lead first saw each disk's current Version. Only lead accesses it.
-	seen map[string]sighting
+	// seen holds the time at which stepDisks first saw each disk's current Version. Only stepDisks accesses it.
+	seen map[string]versionSeen
 	// leaving holds the results of the conversions to plain volumes that run in the background, by Volume.Dir. Only
 	// provision accesses it.
 	leaving map[string]chan error
@@ -41,7 +41,7 @@ type Service struct {
 	setbacks map[string]setback
 }
 
-type sighting struct {
+type versionSeen struct {
 	version uint64
 	at      time.Time
 }
@@ -57,15 +57,15 @@ func New(h *feature.Host, places *place.Service) *Service {
 		return func(node string) any { return s.plan(node, instances[node]) }
 	})
 	h.Admit(s.admit)
-	h.Quota(s.quota)
+	h.Quota(s.checkQuota)
 	const cluster = master.NodesChanged | master.ReportsChanged | master.PlansChanged |
 		master.AppsChanged | master.EpochChanged
-	h.Reconcile(s.lead, cluster, s.records)
+	h.Reconcile(s.stepDisks, cluster, s.records)
 	h.Reconcile(s.provision, cluster, s.records, places)
-	h.Alerts(s.repaired)
-	h.AlertsAfter(blockedDelay, s.blocked)
+	h.Alerts(s.repairAlerts)
+	h.AlertsAfter(blockedDelay, s.blockedAlerts)
 	h.Alerts(s.damageAlerts)
-	h.AlertsAfter(workload.TroublePatience, s.warnings)
+	h.AlertsAfter(workload.TroublePatience, s.troubleAlerts)
 	return s
 }
 
@@ -106,16 +106,17 @@ func (s *Service) Status(node, id string) state.Status {
 
 // inUse reports whether a container may be using a volume on its disk. Containers on former writers cannot.
 func (s *Service) inUse(r Record, v Volume) bool {
-	return slices.Contains(s.h.Users(v.Key), r.Writer) || s.contests(r.Writer)
+	return slices.Contains(s.h.Users(v.Key), r.Writer) || s.runsContestedPlan(r.Writer)
 }
 
-// contests reports whether a node runs the containers of a plan that the masters have lost.
-func (s *Service) contests(node string) bool {
+// runsContestedPlan reports whether a node runs the containers of a plan that the masters have lost.
+func (s *Service) runsContestedPlan(node string) bool {
 	n, _ := s.h.Cluster.Node(node) // zero if it was removed
 	return n.Contested
 }
 
-func (s *Service) cluster() uint64 { return s.h.Epoch().Known().Number }
+// clusterEpoch returns the number of the cluster's epoch, which a recovery or a restore of the masters increases.
+func (s *Service) clusterEpoch() uint64 { return s.h.Epoch().Known().Number }
 
 // Replaces reports whether an app's services get a directory of a disk in place of a host path.
 func (s *Service) Replaces(app, path string) bool {
@@ -128,7 +129,7 @@ func (s *Service) Replaces(app, path string) bool {
 // facts returns the facts about a disk, except Unchanged, Spare and InUse.
 func (s *Service) facts(r Record) state.Facts {
 	f := state.Facts{
-		Cluster: s.cluster(), Now: s.h.Now(), Nodes: map[string]state.Node{},
+		Cluster: s.clusterEpoch(), Now: s.h.Now(), Nodes: map[string]state.Node{},
 		Copies: r.Settings.Copies, MoveAfter: time.Duration(r.Settings.MoveAfter),
 	}
 	for _, n := range s.h.Cluster.Nodes() {
@@ -143,18 +144,20 @@ func (s *Service) facts(r Record) state.Facts {
 	return f
 }
 
-// lead applies one step of the rules to every disk.
-func (s *Service) lead(ctx context.Context, w records.Writer) (again time.Duration) {
-	seen := map[string]sighting{}
+// stepDisks applies state.Step to every disk and stores the results. This is the loop that carries out a failover, so
+// it must never call a node.
+func (s *Service) stepDisks(ctx context.Context, w records.Writer) (again time.Duration) {
+	seen := map[string]versionSeen{}
 	for _, row := range s.records.All() {
 		r := row.Value
 		f := s.facts(r)
 		seen[r.ID] = s.seen[r.ID]
 		if seen[r.ID].version != r.Version {
-			seen[r.ID] = sighting{version: r.Version, at: time.Now()}
+			seen[r.ID] = versionSeen{version: r.Version, at: time.Now()}
 		}
 		f.Unchanged = time.Since(seen[r.ID].at)
 		f.InUse = r.Stopping && slices.ContainsFunc(r.Volumes, func(v Volume) bool { return s.inUse(r, v) })
+
 		var err error
 		switch {
 		case !r.Deleted():
@@ -170,7 +173,7 @@ func (s *Service) lead(ctx context.Context, w records.Writer) (again time.Durati
 		}
 	}
 	s.seen = seen
-	if s.adopt(ctx, w) != nil {
+	if s.adoptUnknownDisks(ctx, w) != nil {
 		again = loop.Earlier(again, retryDelay)
 	}
 	return again
@@ -179,7 +182,7 @@ func (s *Service) lead(ctx context.Context, w records.Writer) (again time.Durati
 // step is state.Step, extended to the disk's contents.
 func (s *Service) step(r Record, f state.Facts) (_ Record, wait time.Duration) {
 	writer := f.Nodes[r.Writer].Status
-	r = s.recall(r)
+	r = s.withNewestContents(r)
 	r.Record, wait = state.Step(r.Record, f)
 	if r.Phase == state.Creating || !r.Verified(f.Cluster) {
 		return r, wait
@@ -193,9 +196,9 @@ func (s *Service) step(r Record, f state.Facts) (_ Record, wait time.Duration) {
 	}), wait
 }
 
-// recall gives an unverified record the newest contents that a node reports.
-func (s *Service) recall(r Record) Record {
-	if r.Verified(s.cluster()) {
+// withNewestContents gives an unverified record the newest contents that a node reports.
+func (s *Service) withNewestContents(r Record) Record {
+	if r.Verified(s.clusterEpoch()) {
 		return r
 	}
 	newest := r.Version
@@ -209,9 +212,10 @@ func (s *Service) recall(r Record) Record {
 	return r
 }
 
-// adopt makes a record for each disk that a node has from before a restore of the masters, and that they do not know.
-// Otherwise deploying its app again would start with an empty disk. The record is unverified, so the nodes complete it.
-func (s *Service) adopt(ctx context.Context, w records.Writer) error {
+// adoptUnknownDisks makes a record for each disk that a node has from before a restore of the masters, and that they do
+// not know. Otherwise deploying its app again would start with an empty disk. The record is unverified, so the nodes
+// complete it.
+func (s *Service) adoptUnknownDisks(ctx context.Context, w records.Writer) error {
 	known := func(v Volume) bool {
 		_, ok := s.Of(v.Key)
 		return ok
@@ -227,7 +231,7 @@ func (s *Service) adopt(ctx context.Context, w records.Writer) error {
 			if n.Lost() {
 				continue
 			}
-			predatesRestore := status.Version != 0 && !r.Verified(s.cluster())
+			predatesRestore := status.Version != 0 && !r.Verified(s.clusterEpoch())
 			if !predatesRestore || r.Deleted() {
 				continue
 			}
@@ -254,7 +258,7 @@ func (s *Service) commit(
 	if err := w.Commit(ctx, s.records.Put(next.ID, row.Revision, next, opts...)); err != nil {
 		return err
 	}
-	s.announce(row.Value, next)
+	s.emitEvents(row.Value, next)
 	return nil
 }
 
@@ -275,7 +279,7 @@ func (s *Service) update(
 		return err
 	}, opts...)
 	if changed {
-		s.announce(before, after)
+		s.emitEvents(before, after)
 	} else if errors.Is(err, store.ErrNotFound) && before.Deleted() { // true of the zero Record too
 		return api.NotFoundf("the protected volume has been removed")
 	}
@@ -285,7 +289,7 @@ func (s *Service) update(
 // Edit changes a disk's record. It fails while restored masters wait for the nodes' records.
 func (s *Service) Edit(ctx context.Context, w records.Writer, id string, change func(*Record) error) error {
 	return s.update(ctx, w, id, func(r Record) (next Record, err error) {
-		if !r.Verified(s.cluster()) {
+		if !r.Verified(s.clusterEpoch()) {
 			return r, api.Unavailablef("the masters were restored, and have not heard from all nodes of volume %s yet",
 				r.label()).
 				WithHint("run `piccolo volume show %s`", r.label())
@@ -304,7 +308,7 @@ func (s *Service) Replace(ctx context.Context, w records.Writer, id, node string
 				s.nameOf(node), r.label()).
 				WithHint("run `piccolo volume takeover %s %s` first, or choose another node", r.label(), s.nameOf(node))
 		}
-		r = s.recall(r)
+		r = s.withNewestContents(r)
 		r.Record = state.Takeover(r.Record, s.facts(r), node)
 		r.Volumes = slices.Clone(r.Volumes)
 		change(&r)
@@ -312,6 +316,8 @@ func (s *Service) Replace(ctx context.Context, w records.Writer, id, node string
 	})
 }
 
+// homes gives the scheduler the node and directory of each protected volume, or the reason why its services must wait.
+// After a failover, this makes the services follow the new writer.
 func (s *Service) homes() map[string]workload.Home {
 	homes := map[string]workload.Home{}
 	for _, r := range s.All() {
@@ -338,9 +344,9 @@ func (s *Service) plan(node string, instances []workload.Instance) any {
 		d := server.Disk{Record: r.Record, Addresses: map[string]string{}}
 		named := slices.Contains(r.HistoryNodes(), node) || s.hasNeededFiles(r, node)
 		switch {
-		case !r.Deleted() && !r.Verified(s.cluster()):
+		case !r.Deleted() && !r.Verified(s.clusterEpoch()):
 			// No node may act on a record that could be outdated, not even before the leader's first step.
-			d.Record.Asking = s.cluster()
+			d.Record.Asking = s.clusterEpoch()
 			f := s.facts(r)
 			reportsDisk := f.Nodes[node].Status.ID != ""
 			if !named && !reportsDisk && !slices.Contains(state.Unheard(r.Record, f), node) {
@@ -352,6 +358,7 @@ func (s *Service) plan(node string, instances []workload.Instance) any {
 		case !named:
 			continue
 		}
+
 		for _, n := range s.h.Cluster.Nodes() {
 			if n.ID == node {
 				continue
@@ -366,7 +373,7 @@ func (s *Service) plan(node string, instances []workload.Instance) any {
 			}
 		}
 		d.StopGrace = stopGrace(r.ID, instances)
-		contents := owned{App: r.App, Version: r.Version, Contents: r.Contents}
+		contents := versionedContents{App: r.App, Version: r.Version, Contents: r.Contents}
 		disks = append(disks, planned{Disk: d, Contents: contents})
 	}
 	return disks

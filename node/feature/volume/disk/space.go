@@ -25,8 +25,8 @@ func (r Record) occupies(node string) bool {
 	return r.Target == node || slices.Contains(r.Nodes(), node)
 }
 
-// promised returns the disks as they will be once the pending records are stored.
-func (s *Service) promised(pending []Record) []Record {
+// disksWithPending returns the disks as they will be once the pending records are stored.
+func (s *Service) disksWithPending(pending []Record) []Record {
 	replaced := func(r Record) bool { // by volume, because a new disk that was stored meanwhile has another ID
 		return slices.ContainsFunc(pending, func(p Record) bool {
 			_, ok := p.Volume(r.Volumes[0].Key)
@@ -36,17 +36,19 @@ func (s *Service) promised(pending []Record) []Record {
 	return append(slices.DeleteFunc(s.All(), replaced), pending...)
 }
 
-// hasRoom returns an error unless a node supports disks, and has that many bytes free beyond its reserve and what its
+// checkRoom returns an error unless a node supports disks, and has that many bytes free beyond its reserve and what its
 // disks may still take.
-func (s *Service) hasRoom(ctx context.Context, node string, bytes int64, pending ...Record) error {
+func (s *Service) checkRoom(ctx context.Context, node string, bytes int64, pending ...Record) error {
 	a, err := s.ask(ctx, node, question{})
 	if err != nil {
-		return s.reattaching(node, err)
+		return s.temporaryIfReattaching(node, err)
 	} else if a.Unsupported != "" {
 		return api.Conflictf("node %s cannot hold protected volumes: %s", s.nameOf(node), a.Unsupported)
 	}
+
+	// The disks' files do not take all their space at once, so part of what is free is already promised.
 	var owed int64
-	for _, r := range s.promised(pending) {
+	for _, r := range s.disksWithPending(pending) {
 		if !r.occupies(node) {
 			continue
 		}
@@ -60,6 +62,7 @@ func (s *Service) hasRoom(ctx context.Context, node string, bytes int64, pending
 	if bytes <= a.Free-owed-chain.Reserve {
 		return nil
 	}
+
 	taken := fmt.Sprintf("the node keeps %s for itself", op.Bytes(chain.Reserve))
 	if owed > 0 {
 		taken += fmt.Sprintf(" and %s for protected volumes and their history", op.Bytes(owed))
@@ -69,12 +72,12 @@ func (s *Service) hasRoom(ctx context.Context, node string, bytes int64, pending
 		WithHint("free up space, or lower size or history: each node needs room for both")
 }
 
-// canGrow returns an error unless every reachable node of a disk has room for the change from r to next.
-func (s *Service) canGrow(ctx context.Context, r, next Record, pending ...Record) error {
+// checkRoomToGrow returns an error unless every reachable node of a disk has room for the change from r to next.
+func (s *Service) checkRoomToGrow(ctx context.Context, r, next Record, pending ...Record) error {
 	more := next.footprint() - r.footprint()
 	for _, id := range r.Nodes() {
 		if n, err := s.h.Cluster.Node(id); more > 0 && err == nil && !n.Lost() {
-			if err := s.hasRoom(ctx, id, more, pending...); err != nil {
+			if err := s.checkRoom(ctx, id, more, pending...); err != nil {
 				return err
 			}
 		}
@@ -82,8 +85,8 @@ func (s *Service) canGrow(ctx context.Context, r, next Record, pending ...Record
 	return nil
 }
 
-// spread orders nodes by the number of disks that they write, and then by the number that they hold.
-func spread(nodes []string, disks []Record) []string {
+// orderByLoad orders nodes by the number of disks that they write, and then by the number that they hold.
+func orderByLoad(nodes []string, disks []Record) []string {
 	writes := map[string]int{}
 	holds := map[string]int{}
 	for _, r := range disks {

@@ -11,7 +11,8 @@ func TestWritersAreSpread(t *testing.T) {
 	var disks []Record
 	writes := map[string]int{}
 	for range 7 {
-		order := arrange(spread([]string{"master", "a", "b"}, disks), func(id string) bool { return id == "master" }, 1)
+		order := orderByQuorumRisk(orderByLoad([]string{"master", "a", "b"}, disks),
+			func(id string) bool { return id == "master" }, 1)
 		disks = append(disks, Record{Record: state.Record{Writer: order[0], Copies: []state.Copy{{Node: order[1]}}}})
 		writes[order[0]]++
 	}
