@@ -87,6 +87,7 @@ func (c *Client) Apply(disks []Disk) {
 func (c *Client) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	defer workers.Wait()
+	// Each new list of disks restarts superviseService. The mounters run under ctx, so they continue meanwhile.
 	stop := func() {}
 	for {
 		select {
@@ -107,13 +108,19 @@ func (c *Client) Run(ctx context.Context) error {
 		}
 		go func() {
 			defer close(done)
-			c.follow(scope, disks, func(id string, m *mounter) { workers.Go(func() { c.keepMounted(ctx, id, m) }) })
+			c.superviseService(scope, disks, func(id string, m *mounter) {
+				workers.Go(func() { c.keepMounted(ctx, id, m) })
+			})
 		}()
 	}
 }
 
-// follow keeps the service running with the given disks, until ctx is done or the service is no longer needed.
-func (c *Client) follow(ctx context.Context, disks []Disk, start func(string, *mounter)) {
+// superviseService keeps the service running with the given disks, until ctx is done or the service is no longer
+// needed.
+//
+// Each round watches the service for as long as possible. It then stops a service without disks, gives systemd
+// redialTime to restart one that has exited, or installs and starts it.
+func (c *Client) superviseService(ctx context.Context, disks []Disk, start func(string, *mounter)) {
 	disks = slices.DeleteFunc(slices.Clone(disks), func(d Disk) bool {
 		if checkID(d.Record.ID) != nil {
 			return true
@@ -121,29 +128,31 @@ func (c *Client) follow(ctx context.Context, disks []Disk, start func(string, *m
 		alreadyRemoved := d.Remove && !exists(DiskDir(c.opts.DataDir, d.Record.ID))
 		return alreadyRemoved
 	})
-	kept := slices.ContainsFunc(disks, func(d Disk) bool { return !d.Remove })
-	if len(disks) == 0 && !inUse(c.opts.DataDir) {
-		c.update(nil, start)
+	hasDisks := slices.ContainsFunc(disks, func(d Disk) bool { return !d.Remove })
+	if len(disks) == 0 && !unitsInstalled(c.opts.DataDir) {
+		c.setViews(nil, start)
 		return
 	}
+
 	unanswered := false // the service has been started, and has not replied since
 	pause := firstRetry
-	seen := time.Now()
+	lastContact := time.Now()
 	for ctx.Err() == nil {
 		var outdated, idle bool
 		c.watch(ctx, disks, func(s snapshot) bool {
-			c.update(s.Disks, start)
+			c.setViews(s.Disks, start)
 			c.installed = c.installed || s.Binary == binaryID()
 			pause = firstRetry
-			seen = time.Time{}
+			lastContact = time.Time{}
 			unanswered = false
 			outdated = !c.installed
-			idle = !kept && len(s.Disks) == 0
+			idle = !hasDisks && len(s.Disks) == 0
 			return !outdated && !idle
 		})
-		if seen.IsZero() {
-			seen = time.Now()
+		if lastContact.IsZero() {
+			lastContact = time.Now()
 		}
+
 		var err error
 		switch {
 		case ctx.Err() != nil:
@@ -151,19 +160,19 @@ func (c *Client) follow(ctx context.Context, disks []Disk, start func(string, *m
 			if err = Stop(context.WithoutCancel(ctx), c.opts.DataDir); err == nil {
 				return
 			}
-		case !outdated && exists(runDir) && time.Since(seen) < redialTime:
+		case !outdated && exists(runDir) && time.Since(lastContact) < redialTime:
 			wake.Sleep(ctx, redialEvery)
 		default:
 			if err = c.install(context.WithoutCancel(ctx), outdated); err == nil && unanswered {
 				err = fmt.Errorf("%s keeps exiting: see `journalctl --namespace piccolo -u %[1]s`", serviceName)
 			}
-			seen = time.Now()
+			lastContact = time.Now()
 			unanswered = true
 		}
 		if err != nil {
 			c.opts.Logger.Warn("cannot start or stop the disk service", "error", err)
 			if !outdated && !idle && !unit.Stopping() {
-				c.update(c.unavailable(disks, err), start)
+				c.setViews(c.viewsWithoutService(disks, err), start)
 			}
 			wake.Sleep(ctx, pause)
 			pause = min(2*pause, lastRetry)
@@ -171,8 +180,8 @@ func (c *Client) follow(ctx context.Context, disks []Disk, start func(string, *m
 	}
 }
 
-// unavailable returns the views of disks that have no service.
-func (c *Client) unavailable(disks []Disk, err error) map[string]view {
+// viewsWithoutService returns the views of disks that have no service.
+func (c *Client) viewsWithoutService(disks []Disk, err error) map[string]view {
 	views := map[string]view{}
 	for _, d := range disks {
 		status := state.Status{ID: d.Record.ID, Failed: d.Record.Writer == c.opts.Node, Problem: err.Error()}
@@ -202,7 +211,7 @@ func (c *Client) install(ctx context.Context, restart bool) error {
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
 	defer cancel()
 	options := &installOptions{Node: c.opts.Node, DataDir: c.opts.DataDir, Program: c.opts.Program, Restart: restart}
-	err := c.run(ctx, step{Do: doInstall, Options: options})
+	err := c.runStep(ctx, step{Do: doInstall, Options: options})
 	// If the file is newer than the daemon, another restart would not make the two match either.
 	if err == nil && restart {
 		c.installed = true
@@ -210,8 +219,8 @@ func (c *Client) install(ctx context.Context, restart bool) error {
 	return err
 }
 
-// run runs a privileged step. If ctx ends, the step continues.
-func (c *Client) run(ctx context.Context, s step) error {
+// runStep runs a privileged step. If ctx ends, the step continues.
+func (c *Client) runStep(ctx context.Context, s step) error {
 	text, err := json.Marshal(s)
 	if err != nil {
 		return err
@@ -224,8 +233,8 @@ func (c *Client) run(ctx context.Context, s step) error {
 	return err
 }
 
-// update stores the service's views, and starts or wakes their mounters.
-func (c *Client) update(views map[string]view, start func(string, *mounter)) {
+// setViews stores the service's views, and starts or wakes their mounters.
+func (c *Client) setViews(views map[string]view, start func(string, *mounter)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.views = views
@@ -273,16 +282,17 @@ func (c *Client) report() {
 	}
 }
 
-// keepMounted runs the steps for one disk, until ctx is done or the disk is gone.
+// keepMounted runs the steps for one disk, until ctx is done or the disk is gone. A step that equals the previous one
+// waits with a backoff, and any other runs at once.
 func (c *Client) keepMounted(ctx context.Context, id string, m *mounter) {
-	var failed step
+	var previous step
 	var retryAt time.Time
 	for pause := firstRetry; ctx.Err() == nil; {
 		next, mounted, gone := c.nextStep(id, m)
 		if gone {
 			return
 		}
-		if !reflect.DeepEqual(next, failed) {
+		if !reflect.DeepEqual(next, previous) {
 			pause = firstRetry
 			retryAt = time.Time{}
 		}
@@ -300,9 +310,10 @@ func (c *Client) keepMounted(ctx context.Context, id string, m *mounter) {
 			}
 			continue
 		}
-		err := c.run(ctx, next)
+
+		err := c.runStep(ctx, next)
 		// Wait after a success too: the view that results from the step may not have arrived yet.
-		failed = next
+		previous = next
 		retryAt = time.Now().Add(pause)
 		pause = min(2*pause, lastRetry)
 		c.mu.Lock()
@@ -323,11 +334,12 @@ func (c *Client) nextStep(id string, m *mounter) (next step, mounted, gone bool)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	v, known := c.views[id]
-	reaches := func(percent int, before bool) bool {
+
+	reaches := func(percent int, reachedBefore bool) bool {
 		if have.Errors { // ext4 counts a damaged block group as used
 			return false
 		}
-		if before && have.Size == m.mount.Size {
+		if reachedBefore && have.Size == m.mount.Size {
 			return use.percent >= percent-clearMargin
 		}
 		return use.percent >= percent
@@ -335,11 +347,12 @@ func (c *Client) nextStep(id string, m *mounter) (next step, mounted, gone bool)
 	m.nearlyFull = reaches(nearlyFullPercent, m.nearlyFull)
 	m.full = reaches(fullPercent, m.full)
 	m.mount = have
+
 	var dirs []Dir
 	if i := slices.IndexFunc(c.disks, func(d Disk) bool { return d.Record.ID == id }); i >= 0 {
 		dirs = c.disks[i].Dirs
 	}
-	if next = decide(id, v, dirs, have, exists(MountDir(id))); next.Do == "" {
+	if next = chooseStep(id, v, dirs, have, exists(MountDir(id))); next.Do == "" {
 		m.problem = ""
 		if gone = !known; gone {
 			delete(c.mounters, id)
@@ -349,8 +362,8 @@ func (c *Client) nextStep(id string, m *mounter) (next step, mounted, gone bool)
 	return next, have.Device != "", gone
 }
 
-// decide returns the step that makes a disk's mount match its view. leftover means that its mount point exists.
-func decide(id string, v view, dirs []Dir, have mount, leftover bool) step {
+// chooseStep returns the step that makes a disk's mount match its view. leftover means that its mount point exists.
+func chooseStep(id string, v view, dirs []Dir, have mount, leftover bool) step {
 	missing := slices.ContainsFunc(dirs, func(d Dir) bool { return !slices.Contains(have.Dirs, d.Name) })
 	current := v.Device != "" && v.Device == have.Device
 	matchesRecord := have.Size >= v.Size && have.SyncEvery == v.Record.MaxLoss
@@ -409,5 +422,5 @@ func (c *Client) Live(ctx context.Context, id string) (Live, error) {
 
 // Sync flushes everything that has been written to a mounted disk.
 func (c *Client) Sync(ctx context.Context, id string) error {
-	return c.run(ctx, step{Do: doSync, ID: id})
+	return c.runStep(ctx, step{Do: doSync, ID: id})
 }

@@ -31,14 +31,14 @@ func readDamage(id string, v view) (d damage, found bool) {
 	return d, true
 }
 
-// source returns a link to the disk's loop device. Mounting through it identifies the disk's mounts in every namespace,
-// which the reused number of a loop device cannot.
-func source(id string) string { return MountDir(id) + ".dev" }
+// deviceLink returns a link to the disk's loop device. Mounting through it identifies the disk's mounts in every
+// namespace, which the reused number of a loop device cannot.
+func deviceLink(id string) string { return MountDir(id) + ".dev" }
 
 // hasErrors reports whether ext4 has found errors in a mounted disk, and so refuses writes. The mount's flags do not
 // show that on every kernel.
 func hasErrors(id string) bool {
-	device, err := os.Readlink(source(id))
+	device, err := os.Readlink(deviceLink(id))
 	if err != nil {
 		return false
 	}
@@ -48,5 +48,5 @@ func hasErrors(id string) bool {
 
 // Repair repairs a disk's file system even if that loses files, and mounts it. If ctx ends, the repair continues.
 func (c *Client) Repair(ctx context.Context, id string) error {
-	return c.run(ctx, step{Do: doMount, ID: id, Force: true})
+	return c.runStep(ctx, step{Do: doMount, ID: id, Force: true})
 }

@@ -94,9 +94,9 @@ func openDevice(name string, connection, memory *os.File, epoch uint64) (*device
 	_ = unix.Mlock(d.memory) // fails only without CAP_IPC_LOCK
 	if info.Size() == 0 {
 		binary.NativeEndian.PutUint64(d.memory[epochAt:], epoch)
-		word(d.memory, formatAt).Store(memoryFormat)
+		atomicWord(d.memory, formatAt).Store(memoryFormat)
 	}
-	if format := word(d.memory, formatAt).Load(); format != memoryFormat && format != watchedFormat {
+	if format := atomicWord(d.memory, formatAt).Load(); format != memoryFormat && format != watchedFormat {
 		unknown := fmt.Errorf("the requests of %s have the unknown format %d", name, format)
 		return nil, errors.Join(unknown, unix.Munmap(d.memory))
 	}
@@ -104,9 +104,12 @@ func openDevice(name string, connection, memory *os.File, epoch uint64) (*device
 	return d, nil
 }
 
-func word(memory []byte, at int) *atomic.Uint32 { return (*atomic.Uint32)(unsafe.Pointer(&memory[at])) }
+// atomicWord returns the 32 bits at an offset of shared memory, for atomic access.
+func atomicWord(memory []byte, at int) *atomic.Uint32 {
+	return (*atomic.Uint32)(unsafe.Pointer(&memory[at]))
+}
 
-func (d *device) failed() bool { return word(d.memory, failedAt).Load() != 0 }
+func (d *device) failed() bool { return atomicWord(d.memory, failedAt).Load() != 0 }
 
 // close frees the device after serve has returned. Other goroutines may still call fail.
 func (d *device) close() {
@@ -124,9 +127,11 @@ func (d *device) close() {
 func (d *device) fail() {
 	d.using.RLock()
 	if d.memory != nil {
-		word(d.memory, failedAt).Store(1)
+		atomicWord(d.memory, failedAt).Store(1)
 	}
 	d.using.RUnlock()
+
+	// A request may be waiting for a copy, so keep failing the backend until the last one has returned.
 	for !d.using.TryLock() {
 		if d.backend != nil {
 			d.backend.Fail()
@@ -162,7 +167,7 @@ func (d *device) serve() {
 func (d *device) serveSlot(slot []byte) {
 	fd := int(d.connection.Fd())
 	request := slot[requestAt:]
-	answered := word(slot, answeredAt)
+	answered := atomicWord(slot, answeredAt)
 	for {
 		if binary.NativeEndian.Uint64(request[uniqueAt:]) != 0 {
 			if answered.Load() == 0 {
@@ -200,7 +205,7 @@ func (d *device) answer(slot []byte) uint32 {
 		case err != nil:
 			errno = unix.EIO
 			// After a lost write, ext4 stays read-only until it is mounted again.
-			if opcode != fuseRead && word(d.memory, failedAt).CompareAndSwap(0, 1) && d.broken != nil {
+			if opcode != fuseRead && atomicWord(d.memory, failedAt).CompareAndSwap(0, 1) && d.broken != nil {
 				go d.broken()
 			}
 		case opcode == fuseRead:

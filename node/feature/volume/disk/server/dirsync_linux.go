@@ -134,9 +134,9 @@ func requestDirSync(r dirSyncRequest) error {
 	return errors.New(failure)
 }
 
-// watch makes the disk's device use a fanotify group.
-func (k *keeper) watch(events *os.File) error {
-	_, d := k.parts()
+// watchJournals makes the disk's device use a fanotify group.
+func (k *keeper) watchJournals(events *os.File) error {
+	_, d := k.engineAndDevice()
 	if d == nil || !exists(dirSyncSocket) {
 		return errors.New("the disk is not attached, or its units are outdated")
 	}
@@ -145,10 +145,10 @@ func (k *keeper) watch(events *os.File) error {
 	if d.memory == nil || d.journals.Load() != nil {
 		return errors.New("the disk was detached, or is already watched")
 	}
-	if err := store(journalsPrefix+d.name, events); err != nil {
+	if err := storeDescriptor(journalsPrefix+d.name, events); err != nil {
 		return err
 	}
-	word(d.memory, formatAt).Store(watchedFormat)
+	atomicWord(d.memory, formatAt).Store(watchedFormat)
 	d.journals.Store(newJournalWatch(k.id, events, k.logger))
 	return nil
 }
@@ -175,9 +175,9 @@ func mountWatched(ctx context.Context, id string) error {
 		_, err = call[view](ctx, request{Op: opWatch, ID: id}, events)
 	}
 	if err != nil {
-		return unix.Mount(source(id), MountDir(id), "ext4", mountFlags|unix.MS_DIRSYNC, mountOptions)
+		return unix.Mount(deviceLink(id), MountDir(id), "ext4", mountFlags|unix.MS_DIRSYNC, mountOptions)
 	}
-	if err := unix.Mount(source(id), MountDir(id), "ext4", mountFlags, mountOptions); err != nil {
+	if err := unix.Mount(deviceLink(id), MountDir(id), "ext4", mountFlags, mountOptions); err != nil {
 		return err
 	}
 	if err := reportWrites(events, MountDir(id)); err != nil {

@@ -15,7 +15,7 @@ import (
 func (s *service) history(conn net.Conn, id string, q mirror.Query) error {
 	var engine *mirror.Disk
 	if k := s.keeper(id); k != nil {
-		engine, _ = k.parts()
+		engine, _ = k.engineAndDevice()
 	}
 	if engine == nil {
 		return errors.New("the disk is not open on this node")

@@ -50,11 +50,11 @@ type keeper struct {
 	drained uint64
 }
 
-// replaces reports whether the disk's record ends the given epoch.
-func (d Disk) replaces(epoch uint64) bool { return d.Record.Asking == 0 && d.Record.Epoch > epoch }
+// endsEpoch reports whether the disk's record ends the given epoch.
+func (d Disk) endsEpoch(epoch uint64) bool { return d.Record.Asking == 0 && d.Record.Epoch > epoch }
 
-// want returns the disk as the daemon last applied it, and whether it must keep running.
-func (k *keeper) want() (Disk, bool) {
+// desired returns the disk as the daemon last applied it, and whether it must keep running.
+func (k *keeper) desired() (Disk, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	d, ok := k.wanted[k.id]
@@ -62,11 +62,12 @@ func (k *keeper) want() (Disk, bool) {
 }
 
 func (k *keeper) removing() bool {
-	d, _ := k.want()
+	d, _ := k.desired()
 	return d.Remove
 }
 
-func (k *keeper) parts() (*mirror.Disk, *device) {
+// engineAndDevice returns the disk's mirror and its attached device. Either may be nil.
+func (k *keeper) engineAndDevice() (*mirror.Disk, *device) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.engine, k.device
@@ -87,8 +88,10 @@ func (k *keeper) setProblem(err error) {
 	}
 }
 
+// view returns the disk's state for the daemon. A writer that cannot open its mirror reports Failed, so that the
+// masters fail over.
 func (k *keeper) view() view {
-	want, keep := k.want()
+	want, keep := k.desired()
 	k.mu.Lock()
 	engine := k.engine
 	d := k.device
@@ -96,12 +99,13 @@ func (k *keeper) view() view {
 	problem := k.problem
 	portProblem := k.portProblem
 	k.mu.Unlock()
+
 	v := view{Status: state.Status{Failed: keep && problem != "" && want.Record.Writer == k.node}}
 	if engine != nil {
 		v = view{Status: engine.Status(), Record: engine.Record(), Size: engine.Size()}
 		v.Serve = keep && v.Record.Writer == k.node && v.Record.Phase != state.Releasing
-		v.Ready = v.Serve && engine.Ready() && !want.replaces(v.Record.Epoch)
-		if names := repairs(engine.Log().History()); len(names) > 0 {
+		v.Ready = v.Serve && engine.Ready() && !want.endsEpoch(v.Record.Epoch)
+		if names := repairSnapshots(engine.Log().History()); len(names) > 0 {
 			v.Status.Repaired = names[len(names)-1]
 		}
 	}
@@ -116,26 +120,26 @@ func (k *keeper) view() view {
 
 // run keeps the disk open while it is wanted, and then deletes it if asked to.
 func (k *keeper) run() {
-	for _, keep := k.want(); keep && k.ctx.Err() == nil; _, keep = k.want() {
-		if err := k.open(); err != nil {
+	for _, keep := k.desired(); keep && k.ctx.Err() == nil; _, keep = k.desired() {
+		if err := k.runMirror(); err != nil {
 			k.setProblem(err)
-			k.adopt(nil)
-			k.pause()
+			k.serveInherited(nil)
+			k.waitToRetry()
 		}
 	}
 	if k.ctx.Err() != nil {
 		return
 	}
-	k.adopt(nil)
+	k.serveInherited(nil)
 	if k.memory != nil {
-		k.forget(statePrefix + k.id)
+		k.dropDescriptors(statePrefix + k.id)
 		k.memory.Close()
 	}
 	if k.removing() {
 		dir := DiskDir(k.dataDir, k.id)
 		if err := errors.Join(os.RemoveAll(dir), disk.SyncDir(filepath.Dir(dir))); err != nil {
 			k.setProblem(fmt.Errorf("cannot delete the disk: %w", err))
-			k.pause()
+			k.waitToRetry()
 		}
 	}
 	k.update(func() {
@@ -144,7 +148,7 @@ func (k *keeper) run() {
 	})
 }
 
-func (k *keeper) pause() {
+func (k *keeper) waitToRetry() {
 	select {
 	case <-k.changed:
 	case <-k.ctx.Done():
@@ -152,8 +156,8 @@ func (k *keeper) pause() {
 	}
 }
 
-// open runs the mirror until the disk is no longer wanted or the mirror fails.
-func (k *keeper) open() (err error) {
+// runMirror runs the mirror until the disk is no longer wanted or the mirror fails.
+func (k *keeper) runMirror() (err error) {
 	if k.memory == nil {
 		if k.memory, err = newMemory(statePrefix + k.id); err != nil {
 			return err
@@ -161,7 +165,11 @@ func (k *keeper) open() (err error) {
 	}
 	dir := DiskDir(k.dataDir, k.id)
 	// systemd ignores a file that it already has.
-	err = errors.Join(store(statePrefix+k.id, k.memory), os.MkdirAll(dir, 0o700), disk.SyncDir(filepath.Dir(dir)))
+	err = errors.Join(
+		storeDescriptor(statePrefix+k.id, k.memory),
+		os.MkdirAll(dir, 0o700),
+		disk.SyncDir(filepath.Dir(dir)),
+	)
 	if err != nil {
 		return err
 	}
@@ -172,13 +180,14 @@ func (k *keeper) open() (err error) {
 		Logger:  k.logger.With("disk", k.id),
 		Changed: func() { k.update(func() {}) },
 		Dial: func(ctx context.Context, node string) (net.Conn, error) {
-			d, _ := k.want()
+			d, _ := k.desired()
 			return k.dial(ctx, k.id, node, d.Addresses[node])
 		},
 	})
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(k.ctx)
 	result := make(chan error, 1)
 	go func() {
@@ -189,23 +198,24 @@ func (k *keeper) open() (err error) {
 		k.engine = engine
 		k.problem = ""
 	})
-	k.adopt(engine)
-	k.follow(ctx, engine)
-	k.retire(ctx, engine)
+	k.serveInherited(engine)
+	k.applyRecords(ctx, engine)
+	k.awaitUnmount(ctx, engine)
 	cancel()
 	err = <-result
 	if k.ctx.Err() != nil {
 		return nil // the successor continues, so the last view stays true
 	}
+
 	k.changing.Lock()
 	defer k.changing.Unlock()
-	k.fail() // the requests of a device that was attached after retire would wait forever
+	k.failDevice() // the requests of a device that was attached after awaitUnmount would wait forever
 	k.update(func() { k.engine = nil })
 	return err
 }
 
-// adopt serves the predecessor's device, if there is one. The device fails unless engine is still its writer.
-func (k *keeper) adopt(engine *mirror.Disk) {
+// serveInherited serves the predecessor's device, if there is one. The device fails unless engine is still its writer.
+func (k *keeper) serveInherited(engine *mirror.Disk) {
 	if k.resuming {
 		k.resuming = false
 		defer k.opening.Done()
@@ -223,24 +233,26 @@ func (k *keeper) adopt(engine *mirror.Disk) {
 	go k.serve(d)
 }
 
-// follow applies records and drains a released disk, until ctx is done or the disk is no longer wanted.
-func (k *keeper) follow(ctx context.Context, engine *mirror.Disk) {
+// applyRecords applies records and drains a released disk, until ctx is done or the disk is no longer wanted.
+func (k *keeper) applyRecords(ctx context.Context, engine *mirror.Disk) {
 	var draining sync.WaitGroup
 	defer draining.Wait()
-	for want, keep := k.want(); keep && ctx.Err() == nil; want, keep = k.want() {
+	for want, keep := k.desired(); keep && ctx.Err() == nil; want, keep = k.desired() {
+		// The device must fail before a new epoch begins. Otherwise the old mount could write to a replaced image.
 		k.changing.Lock()
-		if _, d := k.parts(); d != nil && want.replaces(d.epoch) {
-			k.fail()
+		if _, d := k.engineAndDevice(); d != nil && want.endsEpoch(d.epoch) {
+			k.failDevice()
 		}
 		err := engine.Apply(want.Record)
 		k.changing.Unlock()
 		k.setProblem(err)
+
 		var retry <-chan time.Time
 		if err != nil {
 			retry = time.After(retryEvery)
 		}
 		scope, cancel := context.WithCancel(ctx)
-		if _, d := k.parts(); d == nil {
+		if _, d := k.engineAndDevice(); d == nil {
 			draining.Go(func() { k.drain(scope, engine) })
 		}
 		select {
@@ -270,30 +282,33 @@ func (k *keeper) drain(ctx context.Context, engine *mirror.Disk) {
 	})
 }
 
-// retire waits a limited time for the disk to be unmounted and for its copies to catch up. A restart skips all of that.
-func (k *keeper) retire(ctx context.Context, engine *mirror.Disk) {
-	_, d := k.parts()
+// awaitUnmount waits a limited time for the disk to be unmounted and for its copies to catch up. A restart skips all of
+// that.
+func (k *keeper) awaitUnmount(ctx context.Context, engine *mirror.Disk) {
+	_, d := k.engineAndDevice()
 	limit := k.extendStop()
 	var progress uint64
 	began := time.Now()
-	moved := time.Now()
-	for last := d; last != nil && wake.Sleep(ctx, 50*time.Millisecond); _, last = k.parts() {
-		if now := last.progress.Load(); now != progress || now%2 == 0 {
+	lastProgress := time.Now()
+	for attached := d; attached != nil && wake.Sleep(ctx, 50*time.Millisecond); _, attached = k.engineAndDevice() {
+		// An even count means that no write or flush is waiting, so the device is idle and not stuck.
+		if now := attached.progress.Load(); now != progress || now%2 == 0 {
 			progress = now
-			moved = time.Now()
+			lastProgress = time.Now()
 		}
-		if time.Since(began) > limit || time.Since(moved) > stuckTime {
+		if time.Since(began) > limit || time.Since(lastProgress) > stuckTime {
 			k.logger.Warn("disk was not unmounted in time; failing its requests", "disk", k.id)
 			break
 		}
 	}
+
 	if k.ctx.Err() != nil {
 		return
 	}
 	k.changing.Lock()
-	k.fail()
+	k.failDevice()
 	k.changing.Unlock()
-	if d != nil && time.Since(moved) <= stuckTime {
+	if d != nil && time.Since(lastProgress) <= stuckTime {
 		ctx, cancel := context.WithTimeout(ctx, stuckTime)
 		defer cancel()
 		_ = engine.Drain(ctx) // a copy that is behind catches up later
@@ -317,9 +332,9 @@ func (k *keeper) extendStop() time.Duration {
 	return limit
 }
 
-// fail makes the disk's device fail, if it has one. The caller holds k.changing.
-func (k *keeper) fail() {
-	if _, d := k.parts(); d != nil {
+// failDevice makes the disk's device fail, if it has one. The caller holds k.changing.
+func (k *keeper) failDevice() {
+	if _, d := k.engineAndDevice(); d != nil {
 		d.fail()
 		k.update(func() {
 			k.device = nil
@@ -332,12 +347,13 @@ func (k *keeper) fail() {
 func (k *keeper) attach(connection *os.File) (view, error) {
 	k.changing.Lock()
 	defer k.changing.Unlock()
-	engine, _ := k.parts()
+	engine, _ := k.engineAndDevice()
 	v := k.view()
 	if engine == nil || !v.Ready {
 		return v, errors.New("this node may not write to the disk now")
 	}
-	k.fail()
+	k.failDevice()
+
 	v.Device = k.id + "." + rand.Text()[:10]
 	memory, err := newMemory(requestsPrefix + v.Device)
 	if err != nil {
@@ -348,12 +364,14 @@ func (k *keeper) attach(connection *os.File) (view, error) {
 	if err != nil {
 		return v, err
 	}
+
+	// systemd keeps both files, so that the mount survives a restart of this process.
 	err = errors.Join(
-		store(requestsPrefix+d.name, memory),
-		store(connectionPrefix+d.name, connection),
+		storeDescriptor(requestsPrefix+d.name, memory),
+		storeDescriptor(connectionPrefix+d.name, connection),
 	)
 	if err != nil {
-		k.forget(requestsPrefix+d.name, connectionPrefix+d.name)
+		k.dropDescriptors(requestsPrefix+d.name, connectionPrefix+d.name)
 		d.close()
 		return v, err
 	}
@@ -368,8 +386,8 @@ func (k *keeper) connect(d *device, engine *mirror.Disk) {
 	d.broken = func() {
 		k.changing.Lock()
 		defer k.changing.Unlock()
-		if _, current := k.parts(); current == d {
-			k.fail()
+		if _, current := k.engineAndDevice(); current == d {
+			k.failDevice()
 		}
 	}
 	k.update(func() { k.device = d })

@@ -117,7 +117,7 @@ func (s *service) handshake(raw net.Conn) (serve func(), err error) {
 	var conn *tls.Conn
 	c, err := peerTLS(s.dataDir, func(id, peer string) error {
 		if k := s.keeper(id); k != nil {
-			if engine, _ := k.parts(); engine != nil && slices.Contains(engine.Record().Nodes(), peer) {
+			if engine, _ := k.engineAndDevice(); engine != nil && slices.Contains(engine.Record().Nodes(), peer) {
 				serve = func() { engine.Accept(conn, peer) }
 				return nil
 			}

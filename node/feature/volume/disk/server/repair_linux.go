@@ -24,9 +24,9 @@ const (
 	maxRepairs = 3
 	// repairPause is the time between two attempts. keepTime limits the snapshot, which may read the whole image.
 	repairPause, keepTime = time.Hour, time.Hour
-	// cautious keeps `e2fsck -p` from discarding an invalid journal, or the name of a file whose inode is gone. The
-	// service would then start without some of its data.
-	cautious = `[problems]
+	// cautiousFsckConfig keeps `e2fsck -p` from discarding an invalid journal, or the name of a file whose inode is
+	// gone. The service would then start without some of its data.
+	cautiousFsckConfig = `[problems]
 0x00000f = {
 	preen_ok = false
 }
@@ -60,7 +60,7 @@ func markedBad(device *os.File) bool {
 func repair(ctx context.Context, id string, loop *os.File, d damage, force bool) error {
 	err := d.save(id)
 	if err == nil && !d.Kept {
-		if err = keep(ctx, id, force); err == nil {
+		if err = snapshotBeforeRepair(ctx, id, force); err == nil {
 			d.Kept = true
 			err = d.save(id)
 		}
@@ -75,15 +75,15 @@ func repair(ctx context.Context, id string, loop *os.File, d damage, force bool)
 		return os.Remove(damageFile(id))
 	}
 	// Without a device, the mirror has failed, not the repair.
-	if v, _ := ask(ctx, request{Op: opView, ID: id}); v.Device != "" {
+	if v, _ := callWithRetry(ctx, request{Op: opView, ID: id}); v.Device != "" {
 		d.Failure = err.Error()
 		d.Failed = time.Now()
 	}
 	return errors.Join(err, d.save(id))
 }
 
-// repairs returns the names of the snapshots that preceded a repair, oldest first.
-func repairs(h chain.History) (names []string) {
+// repairSnapshots returns the names of the snapshots that preceded a repair, oldest first.
+func repairSnapshots(h chain.History) (names []string) {
 	for _, pin := range h.Pins {
 		if ours, _ := path.Match(repairPrefix+"????????-??????-????", pin.Name); ours {
 			names = append(names, pin.Name)
@@ -92,13 +92,13 @@ func repairs(h chain.History) (names []string) {
 	return names
 }
 
-// keep makes a snapshot on the writer, which needs neither a master nor a copy.
-func keep(ctx context.Context, id string, force bool) error {
+// snapshotBeforeRepair makes a snapshot on the writer, which needs neither a master nor a copy.
+func snapshotBeforeRepair(ctx context.Context, id string, force bool) error {
 	list, err := call[mirror.Reply](ctx, request{Op: opHistory, ID: id, Query: &mirror.Query{Do: mirror.DoList}})
 	if err != nil {
 		return err
 	}
-	if len(repairs(list.History)) >= maxRepairs && !force {
+	if len(repairSnapshots(list.History)) >= maxRepairs && !force {
 		return fmt.Errorf("it has been repaired %d times already, so the node's card or memory may be failing",
 			maxRepairs)
 	}
@@ -129,7 +129,7 @@ func fsck(ctx context.Context, device *os.File, force bool) error {
 		return err
 	}
 	defer config.Close()
-	if _, err := config.WriteString(cautious); err != nil {
+	if _, err := config.WriteString(cautiousFsckConfig); err != nil {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, "e2fsck", append(args, device.Name())...)

@@ -151,7 +151,7 @@ func TestSuccessorFinishesARequest(t *testing.T) {
 	}{
 		"received": {func(*device, []byte) {}, 0},
 		// Repeating this write could overwrite a later one.
-		"executed": {func(d *device, slot []byte) { word(slot, answeredAt).Store(d.answer(slot)) }, 0},
+		"executed": {func(d *device, slot []byte) { atomicWord(slot, answeredAt).Store(d.answer(slot)) }, 0},
 		"failed":   {func(d *device, _ []byte) { d.fail() }, unix.EIO},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -174,7 +174,7 @@ func TestSuccessorFinishesARequest(t *testing.T) {
 
 func TestUnknownMemoryFormatIsRefused(t *testing.T) {
 	k := newKernel(t)
-	word(k.open().memory, formatAt).Store(watchedFormat + 1)
+	atomicWord(k.open().memory, formatAt).Store(watchedFormat + 1)
 	if _, err := openDevice("test", k.theirs, k.memory, 0); err == nil {
 		t.Error("the device was opened")
 	}
@@ -202,7 +202,7 @@ func TestStepMakesTheMountMatchTheView(t *testing.T) {
 		"held by a container":  {view{Device: "a"}, mount{}, doUnmount},
 		"no service":           {view{Unknown: true}, mounted, ""},
 	} {
-		if got := decide("id", c.view, dirs, c.have, c.have.Device != ""); got.Do != c.want {
+		if got := chooseStep("id", c.view, dirs, c.have, c.have.Device != ""); got.Do != c.want {
 			t.Errorf("%s: got step %q, want %q", name, got.Do, c.want)
 		}
 	}

@@ -34,8 +34,8 @@ const (
 	wantedPath = runDir + "/disks.json"
 	// restartTime is how long the disks may take to save their state before a restart.
 	restartTime = 5 * time.Second
-	// garbage is the GC percentage. Most of the heap is long-lived buffers.
-	garbage = 25
+	// gcPercent is the GC percentage. Most of the heap is long-lived buffers.
+	gcPercent = 25
 )
 
 // The names in systemd's descriptor store are these prefixes, followed by the name of a device or the ID of a disk.
@@ -74,7 +74,7 @@ func Main(ctx context.Context, node, dataDir string, logger *slog.Logger) error 
 		return fmt.Errorf("this command runs only as %s", serviceName)
 	}
 	signal.Ignore(unix.SIGPIPE) // the journal may stop first at shutdown
-	debug.SetGCPercent(garbage)
+	debug.SetGCPercent(gcPercent)
 	// Memory allocations of these threads, and of those they create, must not wait for the write-back that they serve.
 	if _, _, errno := syscall.AllThreadsSyscall6(unix.SYS_PRCTL, unix.PR_SET_IO_FLUSHER, 1, 0, 0, 0, 0); errno != 0 {
 		logger.Warn("cannot set PR_SET_IO_FLUSHER; disks may stall when memory is short", "error", errno)
@@ -83,6 +83,7 @@ func Main(ctx context.Context, node, dataDir string, logger *slog.Logger) error 
 	if err := machine.LockCode(); err != nil {
 		logger.Warn("cannot lock the program in memory; disks may stall when memory is short", "error", err)
 	}
+
 	s := &service{
 		node:     node,
 		dataDir:  dataDir,
@@ -106,6 +107,7 @@ func Main(ctx context.Context, node, dataDir string, logger *slog.Logger) error 
 	if err := notify("READY=1"); err != nil {
 		return err
 	}
+
 	select {
 	case <-restart.Done():
 	case <-ctx.Done():
@@ -148,10 +150,14 @@ func notify(message string, files ...*os.File) error {
 	return nil
 }
 
-// store gives systemd a file for the successor. Polling is off, because it would wake systemd for every request.
-func store(name string, f *os.File) error { return notify("FDSTORE=1\nFDPOLL=0\nFDNAME="+name, f) }
+// storeDescriptor gives systemd a file for the successor. Polling is off, because it would wake systemd for every
+// request.
+func storeDescriptor(name string, f *os.File) error {
+	return notify("FDSTORE=1\nFDPOLL=0\nFDNAME="+name, f)
+}
 
-func (s *service) forget(names ...string) {
+// dropDescriptors removes files from systemd's descriptor store.
+func (s *service) dropDescriptors(names ...string) {
 	for _, name := range names {
 		if err := notify("FDSTOREREMOVE=1\nFDNAME=" + name); err != nil {
 			s.logger.Warn("cannot remove a stored descriptor", "name", name, "error", err)
@@ -174,6 +180,8 @@ func (s *service) resume(stored []*os.File) {
 	if text, err := os.ReadFile(wantedPath); err == nil && json.Unmarshal(text, &s.wanted) != nil {
 		s.wanted = nil
 	}
+
+	// files holds the descriptors that nothing has claimed yet.
 	files := map[string]*os.File{}
 	for _, f := range stored {
 		files[f.Name()] = f
@@ -207,6 +215,7 @@ func (s *service) resume(stored []*os.File) {
 			d.journals.Store(newJournalWatch(id, events, s.logger))
 			delete(files, events.Name())
 		}
+		// A keeper inherits at most one working device. Any other is served only to fail its requests.
 		if k := s.keepers[id]; k != nil && k.inherited == nil && !d.failed() {
 			k.inherited = d
 			continue
@@ -214,8 +223,9 @@ func (s *service) resume(stored []*os.File) {
 		d.fail()
 		go s.serve(d)
 	}
+
 	for name, f := range files {
-		s.forget(name)
+		s.dropDescriptors(name)
 		f.Close()
 	}
 	for _, k := range s.keepers {
@@ -227,7 +237,7 @@ func (s *service) resume(stored []*os.File) {
 func (s *service) serve(d *device) {
 	d.serve()
 	d.close()
-	s.forget(connectionPrefix+d.name, requestsPrefix+d.name, journalsPrefix+d.name)
+	s.dropDescriptors(connectionPrefix+d.name, requestsPrefix+d.name, journalsPrefix+d.name)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, k := range s.keepers {
@@ -272,7 +282,7 @@ func (s *service) update(change func()) {
 func (s *service) handle(conn *net.UnixConn) {
 	defer conn.Close()
 	_ = conn.SetReadDeadline(time.Now().Add(callTimeout)) // fails only if the connection is closed
-	attached, err := readFile(conn)
+	attached, err := readAttachedFile(conn)
 	var r request
 	if err == nil {
 		err = json.NewDecoder(conn).Decode(&r)
@@ -298,8 +308,8 @@ func (s *service) handle(conn *net.UnixConn) {
 	_ = json.NewEncoder(conn).Encode(answer) // the caller may be gone
 }
 
-// readFile reads the first byte of a request, and returns the attached file or nil.
-func readFile(conn *net.UnixConn) (*os.File, error) {
+// readAttachedFile reads the first byte of a request, and returns the attached file or nil.
+func readAttachedFile(conn *net.UnixConn) (*os.File, error) {
 	rights := make([]byte, unix.CmsgSpace(4))
 	_, n, _, _, err := conn.ReadMsgUnix(make([]byte, 1), rights)
 	if err != nil || n == 0 {
@@ -327,7 +337,7 @@ func (s *service) answer(r request, attached *os.File) (any, error) {
 	case k == nil:
 		return nil, errors.New("the disk is not on this node")
 	}
-	engine, d := k.parts()
+	engine, d := k.engineAndDevice()
 	switch {
 	case r.Op == opView:
 		v := k.view() // first, so that the kernel knows at least this size
@@ -338,20 +348,21 @@ func (s *service) answer(r request, attached *os.File) (any, error) {
 	case r.Op == opFail:
 		k.changing.Lock()
 		defer k.changing.Unlock()
-		k.fail()
+		k.failDevice()
 		return view{}, nil
 	case engine == nil:
 		return nil, errors.New("the disk is not open")
 	case r.Op == opAttach && attached != nil:
 		return k.attach(attached)
 	case r.Op == opWatch && attached != nil:
-		return view{}, k.watch(attached)
+		return view{}, k.watchJournals(attached)
 	case r.Op == opLive:
 		return Live{Live: engine.Live()}, nil
 	}
 	return nil, fmt.Errorf("unknown request %q", r.Op)
 }
 
+// unblock executes opUnblock, and returns the number of disks that were waiting for a silent copy.
 func (s *service) unblock(app string) (count int, err error) {
 	for id, v := range s.snapshot().Disks {
 		k := s.keeper(id)
@@ -359,7 +370,7 @@ func (s *service) unblock(app string) (count int, err error) {
 		if k == nil || v.Record.App != app || !waitsForCopy {
 			continue
 		}
-		if engine, _ := k.parts(); engine != nil {
+		if engine, _ := k.engineAndDevice(); engine != nil {
 			s.logger.Warn("root has told the disk to continue without its copies and the masters",
 				"disk", id, "app", app)
 			count++

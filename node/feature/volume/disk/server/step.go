@@ -100,8 +100,9 @@ func readMount(id string) (m mount) {
 	return m
 }
 
-// inUse reports whether the units are installed for this data directory. Another node may run on the same machine.
-func inUse(dataDir string) bool {
+// unitsInstalled reports whether the units are installed for this data directory. Another node may run on the same
+// machine.
+func unitsInstalled(dataDir string) bool {
 	text, _ := os.ReadFile(unitDir + serviceName) // usually does not exist
 	return strings.Contains(string(text), unit.Quote(DiskDir(dataDir, ""), false))
 }
@@ -109,7 +110,7 @@ func inUse(dataDir string) bool {
 // Stop unmounts the disks of the node in dataDir, kills the containers that still use them, and removes the units. It
 // deletes no data.
 func Stop(ctx context.Context, dataDir string) error {
-	if !inUse(dataDir) {
+	if !unitsInstalled(dataDir) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)

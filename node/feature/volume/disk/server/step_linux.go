@@ -69,12 +69,12 @@ func Step(ctx context.Context, text string) error {
 		}
 		defer lock.Close()
 	}
-	v, err := ask(ctx, request{Op: opView, ID: s.ID})
+	v, err := callWithRetry(ctx, request{Op: opView, ID: s.ID})
 	switch _, damaged := readDamage(s.ID, v); {
 	case err != nil:
 		return err
 	case s.Do == doMount:
-		return prepare(ctx, s.ID, v, s.Dirs, s.Force)
+		return ensureMounted(ctx, s.ID, v, s.Dirs, s.Force)
 	case s.Do == doUnmount:
 		return release(ctx, s.ID, v)
 	case s.Do == doSync && damaged:
@@ -87,8 +87,8 @@ func Step(ctx context.Context, text string) error {
 	return fmt.Errorf("invalid step %q", s.Do)
 }
 
-// ask sends a request that is safe to repeat, and waits out a restart of the service.
-func ask(ctx context.Context, r request) (view, error) {
+// callWithRetry sends a request that is safe to repeat, and waits out a restart of the service.
+func callWithRetry(ctx context.Context, r request) (view, error) {
 	for began := time.Now(); ; {
 		v, err := call[view](ctx, r)
 		if err == nil || time.Since(began) > redialTime || !wake.Sleep(ctx, redialEvery) {
@@ -97,8 +97,8 @@ func ask(ctx context.Context, r request) (view, error) {
 	}
 }
 
-// prepare repairs and mounts a disk, grows its file system and creates its directories, as far as each is needed.
-func prepare(ctx context.Context, id string, v view, dirs []Dir, force bool) (err error) {
+// ensureMounted repairs and mounts a disk, grows its file system and creates its directories, as far as each is needed.
+func ensureMounted(ctx context.Context, id string, v view, dirs []Dir, force bool) (err error) {
 	m := readMount(id)
 	d, _ := readDamage(id, v)
 	switch {
@@ -107,12 +107,13 @@ func prepare(ctx context.Context, id string, v view, dirs []Dir, force bool) (er
 	case !force && time.Since(d.Failed).Abs() < repairPause:
 		return errors.New(d.Failure)
 	case v.Device == "" || v.Device != m.Device || m.Errors:
+		// There is no working mount. Fail and detach whatever is left, so that two file systems never share the image.
 		if v.Device == m.Device && m.Errors { // those of a failed device say nothing about the image
 			if err := d.save(id); err != nil {
 				return err
 			}
 		}
-		if _, err := ask(ctx, request{Op: opFail, ID: id}); err != nil {
+		if _, err := callWithRetry(ctx, request{Op: opFail, ID: id}); err != nil {
 			return err
 		}
 		if err := unmount(id, true); err != nil {
@@ -123,12 +124,14 @@ func prepare(ctx context.Context, id string, v view, dirs []Dir, force bool) (er
 		}
 		m = mount{Device: v.Device}
 	}
+
 	if m.SyncEvery != v.Record.MaxLoss {
 		if err := syncEvery(id, time.Duration(v.Record.MaxLoss)); err != nil {
 			return err
 		}
 		m.SyncEvery = v.Record.MaxLoss
 	}
+
 	// A disk that cannot grow, or lacks one directory, is still useful.
 	if err = grow(id, v.Size); err == nil {
 		m.Size = v.Size
@@ -158,6 +161,7 @@ func attach(ctx context.Context, id string, force bool) (view, error) {
 		return v, fmt.Errorf("attach a loop device: %w", err)
 	}
 	defer loop.Close()
+
 	size, err := fileSystemSize(loop)
 	if err == nil && size == 0 && v.Record.Phase == state.Creating { // mkfs.ext4 writes the superblock last
 		err = command(ctx, "mkfs.ext4", "-q", "-F", "-b", "4096", "-I", "256", "-i", strconv.Itoa(BytesPerFile),
@@ -166,6 +170,8 @@ func attach(ctx context.Context, id string, force bool) (view, error) {
 	if err != nil {
 		return v, err
 	}
+
+	// Repair the file system if it is known to have errors, or if ext4 refuses it as corrupt.
 	d, damaged := readDamage(id, v)
 	if !damaged && !markedBad(loop) {
 		err := mountLoop(ctx, id, loop)
@@ -177,7 +183,7 @@ func attach(ctx context.Context, id string, force bool) (view, error) {
 }
 
 func mountLoop(ctx context.Context, id string, loop *os.File) error {
-	if err := errors.Join(os.Symlink(loop.Name(), source(id)), os.Mkdir(MountDir(id), 0o700)); err != nil {
+	if err := errors.Join(os.Symlink(loop.Name(), deviceLink(id)), os.Mkdir(MountDir(id), 0o700)); err != nil {
 		return err
 	}
 	if err := mountWatched(ctx, id); err != nil {
@@ -274,7 +280,7 @@ func fileSystemSize(device *os.File) (int64, error) {
 // grow extends a mounted disk's loop device and file system to size.
 func grow(id string, size int64) error {
 	const resize = 0x40086610 // EXT4_IOC_RESIZE_FS
-	loop, err := os.Open(source(id))
+	loop, err := os.Open(deviceLink(id))
 	if err != nil {
 		return err
 	}
@@ -365,11 +371,11 @@ func release(ctx context.Context, id string, v view) (err error) {
 	if v.Serve && v.Device == readMount(id).Device {
 		return nil // the daemon's view was outdated
 	}
-	for began := time.Now(); v.Device != "" && err == nil; v, err = ask(ctx, request{Op: opView, ID: id}) {
+	for began := time.Now(); v.Device != "" && err == nil; v, err = callWithRetry(ctx, request{Op: opView, ID: id}) {
 		if time.Since(began) > releaseTime {
 			return fmt.Errorf("cannot unmount the disk: a container or another process is still using %s", MountDir(id))
 		}
-		if len(users(id)) == 0 {
+		if len(containerProcesses(id)) == 0 {
 			if err := unmount(id, false); err != nil {
 				return err
 			}
@@ -390,12 +396,12 @@ func unmount(id string, kill bool) error {
 		return fmt.Errorf("unmount %s: %w", MountDir(id), err)
 	}
 	if kill {
-		for _, pid := range users(id) {
+		for _, pid := range containerProcesses(id) {
 			_ = unix.Kill(pid, unix.SIGKILL) // it may have exited
 		}
 	}
 	// Removing the mount point also detaches the disk from containers that mount the host's whole tree.
-	for _, path := range []string{source(id), MountDir(id) + ".sync", MountDir(id)} {
+	for _, path := range []string{deviceLink(id), MountDir(id) + ".sync", MountDir(id)} {
 		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -403,20 +409,21 @@ func unmount(id string, kill bool) error {
 	return nil
 }
 
+// mountsOf returns the mounts of a disk that a process sees.
 func mountsOf(pid, id string) []*mountinfo.Info {
 	f, err := os.Open("/proc/" + pid + "/mountinfo")
 	if err != nil {
 		return nil // the process has exited
 	}
 	defer f.Close()
-	onlyThisDisk := func(m *mountinfo.Info) (skip, stop bool) { return m.Source != source(id), false }
+	onlyThisDisk := func(m *mountinfo.Info) (skip, stop bool) { return m.Source != deviceLink(id), false }
 	mounts, _ := mountinfo.GetMountsFromReader(f, onlyThisDisk)
 	return mounts
 }
 
-// users returns the processes of the containers that mount a directory of the disk. It leaves out those that see the
-// disk only as a part of the host's tree, such as a monitoring agent.
-func users(id string) (pids []int) {
+// containerProcesses returns the processes of the containers that mount a directory of the disk. It leaves out those
+// that see the disk only as a part of the host's tree, such as a monitoring agent.
+func containerProcesses(id string) (pids []int) {
 	entries, _ := os.ReadDir("/proc")
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
@@ -439,7 +446,7 @@ func users(id string) (pids []int) {
 func uninstall(ctx context.Context) error {
 	system, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // fails in most states
 	shutdown := strings.Contains(string(system), "stopping")
-	sources, err := filepath.Glob(source("*"))
+	sources, err := filepath.Glob(deviceLink("*"))
 	for _, path := range sources {
 		id := strings.TrimSuffix(filepath.Base(path), ".dev")
 		err = errors.Join(err, unmount(id, !shutdown))
