@@ -26,7 +26,7 @@ func (s diskBackups) Dir(d workload.Data) string {
 }
 
 func (diskBackups) Uploaded(l volumebackup.Listing) (at time.Time) {
-	if list := parse(l.Complete); len(list) > 0 {
+	if list := parseObjects(l.Complete); len(list) > 0 {
 		at = time.Unix(list[len(list)-1].uploaded, 0).UTC()
 	}
 	return at
@@ -35,10 +35,10 @@ func (diskBackups) Uploaded(l volumebackup.Listing) (at time.Time) {
 func (diskBackups) Expired(
 	ctx context.Context, st *volumebackup.Store, r *volumebackup.Series, l volumebackup.Listing, now time.Time, deleted bool,
 ) (_ []string, err error) {
-	list, _ := distinct(parse(l.Complete))
-	_, old := expire(list, now, r.KeepOf, recordedLosses(l)...)
+	list, _ := splitMerged(parseObjects(l.Complete))
+	_, old := splitExpired(list, now, r.KeepOf, recordedLosses(l)...)
 	if !deleted {
-		old, err = spare(ctx, st, list, old)
+		old, err = withoutLastBackups(ctx, st, list, old)
 	}
 	return newestFirst(old), err
 }
@@ -50,7 +50,7 @@ func (s diskBackups) Uploader() func(context.Context, volumebackup.Job) error {
 		if !ok {
 			return volumebackup.ErrNotReady
 		}
-		p, err := s.logOf(ctx, r, j.Force)
+		p, err := s.logToUpload(ctx, r, j.Force)
 		if err != nil {
 			return err
 		}
@@ -58,7 +58,7 @@ func (s diskBackups) Uploader() func(context.Context, volumebackup.Job) error {
 			return err
 		}
 		// A node that finds its log damaged ends the chain, and starts another from its image.
-		next, failed := s.logOf(ctx, r, j.Force)
+		next, failed := s.logToUpload(ctx, r, j.Force)
 		was, _ := p.Growing()
 		if now, _ := next.Growing(); failed != nil || now.ID == was.ID {
 			return err
@@ -67,7 +67,7 @@ func (s diskBackups) Uploader() func(context.Context, volumebackup.Job) error {
 	}
 }
 
-func (s *Service) upload(ctx context.Context, u *uploader, j volumebackup.Job, r disk.Record, p part) error {
+func (s *Service) upload(ctx context.Context, u *uploader, j volumebackup.Job, r disk.Record, p nodeHistory) error {
 	to := j.Data.Protection.Backup.To
 	a := &attempt{uploader: u, Job: j, record: r, history: p.History, losses: s.lossesOf(r), now: s.h.Now()}
 	a.read = func(q mirror.Query, w io.Writer) error {
@@ -77,25 +77,25 @@ func (s *Service) upload(ctx context.Context, u *uploader, j volumebackup.Job, r
 	return a.run(ctx, func() (*volumebackup.Store, error) { return s.backups.Open(ctx, to) })
 }
 
-// logOf returns the history of a node that receives the disk's writes. With sync, it has all of them.
-func (s *Service) logOf(ctx context.Context, r disk.Record, sync bool) (part, error) {
+// logToUpload returns the history of a node that receives the disk's writes. With sync, it has all of them.
+func (s *Service) logToUpload(ctx context.Context, r disk.Record, sync bool) (nodeHistory, error) {
 	unsettled := func(v disk.Volume) bool { return v.Stage == disk.Filling }
 	if r.Phase == state.Creating || slices.ContainsFunc(r.Volumes, unsettled) {
-		return part{}, volumebackup.ErrNotReady
+		return nodeHistory{}, volumebackup.ErrNotReady
 	}
 	if sync {
-		parts, err := s.capture(ctx, r, "")
+		parts, err := s.syncLogs(ctx, r, "")
 		if err != nil {
-			return part{}, err
+			return nodeHistory{}, err
 		}
 		return parts[0], nil
 	}
-	nodes, err := s.sources(r)
+	nodes, err := s.checkedLoggingNodes(r)
 	if err != nil && slices.ContainsFunc(s.disks.Info(r).Copies, disk.DiskCopy.CatchingUp) {
-		return part{}, volumebackup.ErrNotReady // after a restore or a move
+		return nodeHistory{}, volumebackup.ErrNotReady // after a restore or a move
 	}
 	if err != nil {
-		return part{}, err
+		return nodeHistory{}, err
 	}
 	p := s.askAll(ctx, nodes[:1], r.ID, mirror.Query{Do: mirror.DoList}, listTimeout)[0]
 	return p, p.err

@@ -37,7 +37,7 @@ func TestNamesAreParsedBack(t *testing.T) {
 	for _, o := range twoChains() {
 		files = append(files, target.Object{Name: o.name()})
 	}
-	if got := parse(files); !slices.Equal(got, twoChains()) {
+	if got := parseObjects(files); !slices.Equal(got, twoChains()) {
 		t.Errorf("parsed objects = %+v, want %+v", got, twoChains())
 	}
 }
@@ -61,7 +61,7 @@ func TestLineageNeedsABaseAndEveryFrame(t *testing.T) {
 
 func TestOnlyWholeChainsExpire(t *testing.T) {
 	for hour, want := range map[int64][]int{0: nil, 13: nil, 14: nil, 15: {1, 2, 3}, 100000: {1, 2, 3}} {
-		_, old := expire(twoChains(), time.Unix(hour*3600, 0), func(int) time.Duration { return 10 * time.Hour })
+		_, old := splitExpired(twoChains(), time.Unix(hour*3600, 0), func(int) time.Duration { return 10 * time.Hour })
 		if got := numbers(old); !slices.Equal(got, want) {
 			t.Errorf("in hour %d: got %v, want %v", hour, got, want)
 		}
@@ -91,15 +91,15 @@ func TestTrialEndsOnceAnInstanceMayHaveServed(t *testing.T) {
 
 func TestGapErrorNamesTheNearestTimes(t *testing.T) {
 	c := chain.Chain{Start: chain.Point{Position: 1, Stamp: chain.Stamp{Time: 1000}}, End: chain.Point{Position: 9}, Until: 50_000}
-	p := part{History: chain.History{Chains: []chain.Chain{c}, Gaps: []chain.Gap{
+	p := nodeHistory{History: chain.History{Chains: []chain.Chain{c}, Gaps: []chain.Gap{
 		{Position: 2, From: 10_500, To: 20_100}, {Position: 3, From: 20_900, To: 30_500}, {Position: 10, From: 40_000, To: 45_000},
 	}}}
-	h := new(Service).describe(disk.Record{}, []part{p})
+	h := new(Service).describe(disk.Record{}, []nodeHistory{p})
 	for second, want := range map[int64]string{
 		15: "is in a gap of its history; the nearest times that can be restored are 1970-01-01T00:00:10Z and 1970-01-01T00:00:31Z",
 		51: "which covers 1970-01-01T00:00:01Z to 1970-01-01T00:00:10Z, 1970-01-01T00:00:31Z to 1970-01-01T00:00:50Z",
 	} {
-		if err := h.lacksTime(time.Unix(second, 0).UTC()); !strings.Contains(err.Error(), want) {
+		if err := h.timeNotFound(time.Unix(second, 0).UTC()); !strings.Contains(err.Error(), want) {
 			t.Errorf("at %d: got %q, want %q", second, err, want)
 		}
 	}

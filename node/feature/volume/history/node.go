@@ -48,7 +48,7 @@ var validName = lean.Regexp(`^[\w-]{1,64}$`)
 
 // ServeNode lets the masters use the history on a node.
 func ServeNode(n *feature.Node, disks *server.Client) {
-	removeAll(filepath.Join(server.DiskDir(n.DataDir, "*"), stagedPrefix))
+	removeWithPrefix(filepath.Join(server.DiskDir(n.DataDir, "*"), stagedPrefix))
 	n.Handle(streamName, func(ctx context.Context, body json.RawMessage, s io.ReadWriter) error {
 		var r request
 		if json.Unmarshal(body, &r) != nil || !validName.MatchString(r.Disk+r.Image) || r.Disk == "" {
@@ -62,16 +62,16 @@ func ServeNode(n *feature.Node, disks *server.Client) {
 				return api.Conflictf("the node cannot hold protected volumes: %s", why)
 			}
 			if err := stage(staged, r, s); err != nil {
-				removeAll(staged)
+				removeWithPrefix(staged)
 				return err
 			}
 			return json.NewEncoder(s).Encode(staged)
 		case doOffer:
-			removeAll(filepath.Join(dir, mirror.RestorePrefix))
+			removeWithPrefix(filepath.Join(dir, mirror.RestorePrefix))
 			offered := filepath.Join(dir, mirror.RestorePrefix+r.Image)
 			return errors.Join(os.Rename(staged, offered), hostdisk.SyncDir(dir))
 		case doDiscard:
-			removeAll(staged)
+			removeWithPrefix(staged)
 			_ = os.Remove(dir) // succeeds only if the node does not have the disk
 			return nil
 		case mirror.DoMark:
@@ -87,8 +87,8 @@ func ServeNode(n *feature.Node, disks *server.Client) {
 	})
 }
 
-// removeAll removes the files that start with prefix. The next restore tries again.
-func removeAll(prefix string) {
+// removeWithPrefix removes the files that start with prefix. The next restore tries again.
+func removeWithPrefix(prefix string) {
 	paths, _ := filepath.Glob(prefix + "*")
 	for _, path := range paths {
 		_ = os.Remove(path)
@@ -98,14 +98,14 @@ func removeAll(prefix string) {
 // stage writes a synced image.
 func stage(path string, r request, frames io.Reader) error {
 	dir := filepath.Dir(path)
-	removeAll(filepath.Join(dir, stagedPrefix))
+	removeWithPrefix(filepath.Join(dir, stagedPrefix))
 	err := errors.Join(
 		os.MkdirAll(dir, 0o700),
 		hostdisk.SyncDir(filepath.Dir(dir)),
 		hostdisk.SyncDir(filepath.Dir(filepath.Dir(dir))),
 	)
 	if err == nil {
-		err = hasRoom(dir, r.Reserve)
+		err = checkRoom(dir, r.Reserve)
 	}
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func stage(path string, r request, frames io.Reader) error {
 	return f.Sync()
 }
 
-func hasRoom(dir string, size int64) error {
+func checkRoom(dir string, size int64) error {
 	err := chain.CheckReserve(dir, size)
 	if errors.Is(err, syscall.ENOSPC) {
 		return api.Conflictf("not enough disk space for a second image: %s more needed: %w", op.Bytes(size), err).
@@ -142,7 +142,7 @@ type image struct {
 func (i *image) WriteAt(p []byte, offset int64) (int, error) {
 	if i.unsynced += len(p); i.unsynced > syncEvery {
 		i.unsynced = 0
-		if err := errors.Join(i.Sync(), hasRoom(filepath.Dir(i.Name()), syncEvery)); err != nil {
+		if err := errors.Join(i.Sync(), checkRoom(filepath.Dir(i.Name()), syncEvery)); err != nil {
 			return 0, err
 		}
 	}

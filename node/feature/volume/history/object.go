@@ -49,8 +49,8 @@ func (o object) time() time.Time { return timeOf(o.written).Add(time.Second).Tru
 
 var objectName = lean.Regexp(`^(\d{8})-(\d{1,18})-(\d{1,18})-(\w+)-(\d{1,18})-(\d{1,18})\.(base|log)\.age$`)
 
-// parse returns the objects among files, in the same order.
-func parse(files []target.Object) (list []object) {
+// parseObjects returns the objects among files, in the same order.
+func parseObjects(files []target.Object) (list []object) {
 	for _, f := range files {
 		if m := objectName.FindStringSubmatch(path.Base(f.Name)); m != nil {
 			n := func(i int) int64 { n, _ := strconv.ParseInt(m[i], 10, 64); return n } // at most 18 digits
@@ -70,6 +70,7 @@ func parse(files []target.Object) (list []object) {
 	return list
 }
 
+// follows reports whether o has the frames that come directly after those of previous.
 func (o object) follows(previous object) bool {
 	return !o.base && o.chain == previous.chain && o.from == previous.to
 }
@@ -89,8 +90,9 @@ func lineage(list []object) (needed []object) {
 	return nil
 }
 
-// distinct separates the objects whose frames a merged object has too. That has the number of the last of them.
-func distinct(list []object) (kept, merged []object) {
+// splitMerged separates the objects that a merge has made redundant, because a larger object has their frames too. That
+// object has the number of the last one that it covers.
+func splitMerged(list []object) (kept, merged []object) {
 	covers := func(a, b object) bool {
 		if a.base || b.base || a.chain != b.chain {
 			return false
@@ -112,10 +114,12 @@ func distinct(list []object) (kept, merged []object) {
 	return kept, merged
 }
 
-// expire separates each base, with its frames, whose successor is older than its retention. The rest can restore that
-// whole period. The successor dates the end of that period, so it stays for as long, even if its own retention is
+// splitExpired separates each base, with its frames, whose successor is older than its retention. The rest can restore
+// that whole period. The successor dates the end of that period, so it stays for as long, even if its own retention is
 // shorter. The last base from before each of the losses never expires.
-func expire(list []object, now time.Time, keep func(number int) time.Duration, losses ...int64) (kept, old []object) {
+func splitExpired(
+	list []object, now time.Time, keep func(number int) time.Duration, losses ...int64,
+) (kept, old []object) {
 	needed := lineage(list)
 	first := 0    // the start of the group, a base with its frames, that is judged next
 	previous := 0 // the start of the group before that, if there is one

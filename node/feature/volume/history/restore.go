@@ -71,6 +71,8 @@ func (s *Service) Prepare(ctx context.Context, r disk.Record, src Source, node s
 	return i, nil
 }
 
+// stage rebuilds a state as an image on a node that has reserve bytes free. The Image holds a lock until it is closed,
+// because staging deletes any other staged image of the disk.
 func (s *Service) stage(ctx context.Context, r disk.Record, src Source, node string, reserve int64) (*Image, error) {
 	lock, err := s.places.Lock(ctx, "history:"+r.ID)
 	if err != nil {
@@ -78,7 +80,7 @@ func (s *Service) stage(ctx context.Context, r disk.Record, src Source, node str
 	}
 	i := &Image{Source: src, s: s, record: r, node: node, lock: lock, missing: s.Missing(r)}
 	i.request = request{Disk: r.ID, Image: rand.Text()[:10], Size: imageSize(src.size), Reserve: reserve}
-	err = i.step(lock.Context(), doStage, func(w io.Writer) error {
+	err = i.callNode(lock.Context(), doStage, func(w io.Writer) error {
 		return src.read(lock.Context(), op.Counting(ctx, "rebuilding the disk on "+s.nameOf(node), src.bytes, w))
 	})
 	if err != nil {
@@ -88,8 +90,8 @@ func (s *Service) stage(ctx context.Context, r disk.Record, src Source, node str
 	return i, nil
 }
 
-// step sends a request about the image. send may be nil. The node sees the end of its data only if send succeeds.
-func (i *Image) step(ctx context.Context, do string, send func(io.Writer) error) error {
+// callNode sends a request about the image. send may be nil. The node sees the end of its data only if send succeeds.
+func (i *Image) callNode(ctx context.Context, do string, send func(io.Writer) error) error {
 	r := i.request
 	r.Do = do
 	stream, err := i.s.h.Open(ctx, i.node, streamName, r)
@@ -114,7 +116,7 @@ func (i *Image) step(ctx context.Context, do string, send func(io.Writer) error)
 func (i *Image) Close() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(i.lock.Context()), listTimeout)
 	defer cancel()
-	_ = i.step(ctx, doDiscard, nil) // otherwise the next restore or the daemon's next start deletes it
+	_ = i.callNode(ctx, doDiscard, nil) // otherwise the next restore or the daemon's next start deletes it
 	i.lock.Release()
 }
 
@@ -169,7 +171,7 @@ func (s *Service) SnapshotName(kind string) string {
 // Keep makes a snapshot of a held disk, even if it has no current copy.
 func (s *Service) Keep(ctx context.Context, r disk.Record, name string) error {
 	op.Report(ctx, op.Progress{Text: "keeping the current state as snapshot " + name})
-	_, err := s.capture(ctx, r, name)
+	_, err := s.syncLogs(ctx, r, name)
 	if err != nil && len(r.Copies) > 0 {
 		// The error is ignored, because the disk may not be mounted.
 		_ = s.askAll(ctx, []string{r.Writer}, r.ID, mirror.Query{Do: mirror.DoMark}, markTimeout)
@@ -198,26 +200,30 @@ func replaceable(prepared, now disk.Record) bool {
 // name if the previous state was kept as a snapshot of that name, which is certain unless the writer was missing.
 func (i *Image) Activate(ctx context.Context, w records.Writer, name string) (kept string, err error) {
 	s := i.s
-	changed := api.Conflictf("the volume has moved or changed meanwhile").WithHint("try again")
+	errChanged := api.Conflictf("the volume has moved or changed meanwhile").WithHint("try again")
 	r, _ := s.disks.Of(i.record.Volumes[0].Key) // zero if it was removed
 	missing := s.Missing(r)
+
+	// Keep the present state before anything replaces it.
 	switch {
 	case r.Epoch != i.record.Epoch || missing != i.missing:
-		return "", changed
+		return "", errChanged
 	case missing:
-		kept = s.keepCopies(ctx, r, name)
+		kept = s.pinLastStates(ctx, r, name)
 	case !replaceable(i.record, r) || i.node != r.Writer:
-		return "", changed
+		return "", errChanged
 	default:
 		kept = name
 		err = s.Keep(ctx, r, name)
 	}
 	if err == nil {
-		err = i.step(ctx, doOffer, nil)
+		err = i.callNode(ctx, doOffer, nil)
 	}
 	if err != nil {
 		return "", err
 	}
+
+	// The node swaps the images when it applies the record of the new epoch.
 	restore := func(r *disk.Record) {
 		r.Restore = i.request.Image
 		r.Size = max(r.Size, i.request.Size)
@@ -227,7 +233,7 @@ func (i *Image) Activate(ctx context.Context, w records.Writer, name string) (ke
 	} else {
 		err = s.disks.Edit(ctx, w, r.ID, func(r *disk.Record) error {
 			if !replaceable(i.record, *r) {
-				return changed
+				return errChanged
 			}
 			r.Promote(i.node, false)
 			restore(r)
@@ -237,6 +243,7 @@ func (i *Image) Activate(ctx context.Context, w records.Writer, name string) (ke
 	if err != nil {
 		return "", err
 	}
+
 	s.h.Event(workload.Event{
 		Kind: "VolumeRestored", Node: s.nameOf(i.node), App: r.App,
 		Message: fmt.Sprintf("app %s: restored volume %s to its state of %s",
@@ -245,9 +252,9 @@ func (i *Image) Activate(ctx context.Context, w records.Writer, name string) (ke
 	return kept, i.awaitMount(ctx, r.Epoch)
 }
 
-// keepCopies pins the last state in every log that responds, and returns name if there was one.
-func (s *Service) keepCopies(ctx context.Context, r disk.Record, name string) (kept string) {
-	for _, p := range s.list(ctx, r) {
+// pinLastStates pins the last state in every log that responds, and returns name if there was one.
+func (s *Service) pinLastStates(ctx context.Context, r disk.Record, name string) (kept string) {
+	for _, p := range s.listHistories(ctx, r) {
 		if c, ok := p.Growing(); ok && c.End.Run != 0 {
 			q := mirror.Query{Do: mirror.DoReach, Mark: c.End.Stamp, Name: name}
 			if s.askAll(ctx, []string{p.node}, r.ID, q, markTimeout)[0].err == nil {

@@ -95,15 +95,15 @@ func (s *Service) reachable(node string) bool {
 	return err == nil && !n.Lost()
 }
 
-// part is the history on one node.
-type part struct {
+// nodeHistory is the history on one node.
+type nodeHistory struct {
 	chain.History
 	node string
 	err  error
 }
 
 // interruption returns the error of a node that should respond again within seconds, or nil.
-func interruption(parts []part) error {
+func interruption(parts []nodeHistory) error {
 	for _, p := range parts {
 		if errors.Is(p.err, op.ErrInterrupted) {
 			return p.err
@@ -113,14 +113,16 @@ func interruption(parts []part) error {
 }
 
 // askAll sends a query to several nodes at once.
-func (s *Service) askAll(ctx context.Context, nodes []string, id string, q mirror.Query, timeout time.Duration) []part {
+func (s *Service) askAll(
+	ctx context.Context, nodes []string, id string, q mirror.Query, timeout time.Duration,
+) []nodeHistory {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, api.Unavailablef("timed out after %s", timeout))
 	defer cancel()
-	parts := make([]part, len(nodes))
+	parts := make([]nodeHistory, len(nodes))
 	var asking sync.WaitGroup
 	for i, node := range nodes {
 		unreachable := cmp.Or[error](s.places.Restarting(node), api.Unavailablef("node %s is lost", s.nameOf(node)))
-		parts[i] = part{node: node, err: unreachable}
+		parts[i] = nodeHistory{node: node, err: unreachable}
 		if s.reachable(node) {
 			asking.Go(func() {
 				r, err := s.ask(ctx, node, id, q, nil)
@@ -133,12 +135,13 @@ func (s *Service) askAll(ctx context.Context, nodes []string, id string, q mirro
 	return parts
 }
 
-func (s *Service) list(ctx context.Context, r disk.Record) []part {
+// listHistories asks every node that may have a part of the disk's history what it has.
+func (s *Service) listHistories(ctx context.Context, r disk.Record) []nodeHistory {
 	return s.askAll(ctx, r.HistoryNodes(), r.ID, mirror.Query{Do: mirror.DoList}, listTimeout)
 }
 
-// loggers returns the nodes whose logs should receive the disk's writes: the current copies, or else the writer.
-func (s *Service) loggers(r disk.Record) (nodes []string) {
+// loggingNodes returns the nodes whose logs should receive the disk's writes: the current copies, or else the writer.
+func (s *Service) loggingNodes(r disk.Record) (nodes []string) {
 	for _, c := range r.Copies {
 		if c.Current && s.reachable(c.Node) {
 			nodes = append(nodes, c.Node)
@@ -150,9 +153,10 @@ func (s *Service) loggers(r disk.Record) (nodes []string) {
 	return nodes
 }
 
-// sources is like loggers, but fails if the writer should stand in for its copies and is too old for that.
-func (s *Service) sources(r disk.Record) ([]string, error) {
-	nodes := s.loggers(r)
+// checkedLoggingNodes is like loggingNodes, but fails if the writer should stand in for its copies and is too old for
+// that.
+func (s *Service) checkedLoggingNodes(r disk.Record) ([]string, error) {
+	nodes := s.loggingNodes(r)
 	writer, _ := s.h.Cluster.Node(r.Writer)
 	noCurrentCopy := len(r.Copies) > 0 && nodes[0] == r.Writer
 	if noCurrentCopy && writer.Format < writerLogFormat {
@@ -162,9 +166,9 @@ func (s *Service) sources(r disk.Record) ([]string, error) {
 	return nodes, nil
 }
 
-// capture syncs the disk, and returns the logs that have all its writes. It pins that state unless name is empty.
-func (s *Service) capture(ctx context.Context, r disk.Record, name string) ([]part, error) {
-	nodes, err := s.sources(r)
+// syncLogs syncs the disk, and returns the logs that have all its writes. It pins that state unless name is empty.
+func (s *Service) syncLogs(ctx context.Context, r disk.Record, name string) ([]nodeHistory, error) {
+	nodes, err := s.checkedLoggingNodes(r)
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +182,7 @@ func (s *Service) capture(ctx context.Context, r disk.Record, name string) ([]pa
 	reach := mirror.Query{Do: mirror.DoReach, Mark: mark.Point.Stamp, Name: name}
 	parts := s.askAll(ctx, nodes, r.ID, reach, markTimeout)
 	err = parts[0].err
-	parts = slices.DeleteFunc(parts, func(p part) bool { return p.err != nil })
+	parts = slices.DeleteFunc(parts, func(p nodeHistory) bool { return p.err != nil })
 	if len(parts) == 0 {
 		return nil, err
 	}
@@ -213,10 +217,11 @@ type VolumeHistory struct {
 
 // Describe asks the nodes of a disk for its history.
 func (s *Service) Describe(ctx context.Context, r disk.Record) VolumeHistory {
-	return s.describe(r, s.list(ctx, r))
+	return s.describe(r, s.listHistories(ctx, r))
 }
 
-func (s *Service) describe(r disk.Record, parts []part) VolumeHistory {
+// describe combines the nodes' histories. It lists each snapshot once, and joins the ranges that overlap.
+func (s *Service) describe(r disk.Record, parts []nodeHistory) VolumeHistory {
 	h := VolumeHistory{Ranges: []TimeRange{}, Snapshots: []VolumeSnapshot{}, Limit: r.History}
 	var ranges []TimeRange
 	for _, p := range parts {
@@ -236,6 +241,7 @@ func (s *Service) describe(r disk.Record, parts []part) VolumeHistory {
 			h.Snapshots[i].Nodes = append(h.Snapshots[i].Nodes, s.nameOf(p.node))
 		}
 	}
+
 	lean.SortFunc(h.Snapshots, func(a, b VolumeSnapshot) int { return a.Time.Compare(b.Time) })
 	lean.SortFunc(ranges, func(a, b TimeRange) int { return a.From.Compare(b.From) })
 	for _, next := range ranges {
@@ -249,10 +255,10 @@ func (s *Service) describe(r disk.Record, parts []part) VolumeHistory {
 }
 
 // rangesOf returns the periods that a chain covers. An idle disk's history reaches the present without any frame.
-func (s *Service) rangesOf(r disk.Record, p part, c chain.Chain) (ranges []TimeRange) {
+func (s *Service) rangesOf(r disk.Record, p nodeHistory, c chain.Chain) (ranges []TimeRange) {
 	from := c.Start.Time
 	to := max(c.Start.Time, c.End.Time, c.Until)
-	if c.Until == 0 && slices.Contains(s.loggers(r), p.node) {
+	if c.Until == 0 && slices.Contains(s.loggingNodes(r), p.node) {
 		to = max(to, s.h.Now().UnixMilli())
 	}
 	add := func(until int64) {
@@ -274,7 +280,7 @@ func timeOf(milliseconds int64) time.Time { return time.UnixMilli(milliseconds).
 
 // Snapshot syncs a disk and names its state.
 func (s *Service) Snapshot(ctx context.Context, r disk.Record, name string) (VolumeSnapshot, error) {
-	parts := s.list(ctx, r)
+	parts := s.listHistories(ctx, r)
 	if slices.ContainsFunc(s.describe(r, parts).Snapshots, func(o VolumeSnapshot) bool { return o.Name == name }) {
 		return VolumeSnapshot{}, api.Conflictf("snapshot %s already exists", name).
 			WithHint("choose another name, or remove it with --rm")
@@ -285,7 +291,7 @@ func (s *Service) Snapshot(ctx context.Context, r disk.Record, name string) (Vol
 				WithHint("remove some with --rm, or raise `history` in the Compose file")
 		}
 	}
-	parts, err := s.capture(ctx, r, name)
+	parts, err := s.syncLogs(ctx, r, name)
 	for _, made := range s.describe(r, parts).Snapshots {
 		if made.Name == name {
 			return made, nil
@@ -296,10 +302,10 @@ func (s *Service) Snapshot(ctx context.Context, r disk.Record, name string) (Vol
 
 // RemoveSnapshot removes a snapshot from the nodes that respond. Its state stays in the history until that is full.
 func (s *Service) RemoveSnapshot(ctx context.Context, r disk.Record, name string) error {
-	parts := s.list(ctx, r)
+	parts := s.listHistories(ctx, r)
 	h := s.describe(r, parts)
 	if !slices.ContainsFunc(h.Snapshots, func(o VolumeSnapshot) bool { return o.Name == name }) {
-		return cmp.Or[error](interruption(parts), h.lacks("snapshot "+name+" not found"))
+		return cmp.Or[error](interruption(parts), h.notFound("snapshot "+name+" not found"))
 	}
 	var failures []error
 	for _, p := range s.askAll(ctx, r.HistoryNodes(), r.ID, mirror.Query{Do: mirror.DoUnpin, Name: name}, markTimeout) {
@@ -310,16 +316,16 @@ func (s *Service) RemoveSnapshot(ctx context.Context, r disk.Record, name string
 	return volumebackup.Join(failures)
 }
 
-// lacks returns the error for something that the history does not have.
-func (h VolumeHistory) lacks(text string) *api.Error {
+// notFound returns the error for something that the history does not have.
+func (h VolumeHistory) notFound(text string) *api.Error {
 	if len(h.Unreachable) > 0 {
 		text += "; no response from " + strings.Join(h.Unreachable, ", ")
 	}
 	return api.NotFoundf("%s", text).WithHint("run `piccolo volume show` to see the history")
 }
 
-// lacksTime returns the error for a time that no range contains.
-func (h VolumeHistory) lacksTime(at time.Time) error {
+// timeNotFound returns the error for a time that no range contains.
+func (h VolumeHistory) timeNotFound(at time.Time) error {
 	show := func(t time.Time) string { return t.In(at.Location()).Format(time.RFC3339) }
 	text := "outside its history, which covers " + h.Covers(at.Location(), time.RFC3339)
 	ranges := h.inSeconds()
@@ -331,7 +337,7 @@ func (h VolumeHistory) lacksTime(at time.Time) error {
 				show(before) + " and " + show(after)
 		}
 	}
-	return h.lacks(show(at) + " is " + text).WithHint("choose another time, or restore a backup with --key")
+	return h.notFound(show(at) + " is " + text).WithHint("choose another time, or restore a backup with --key")
 }
 
 // inSeconds returns the ranges rounded inward to seconds, so that the printed times can be restored.

@@ -45,7 +45,8 @@ func dirsOf(r disk.Record) map[string]string {
 	return dirs
 }
 
-func (s *Service) inLog(r disk.Record, node string, c chain.Chain, at chain.Point) Source {
+// sourceInLog returns the state at a point of a chain on a node.
+func (s *Service) sourceInLog(r disk.Record, node string, c chain.Chain, at chain.Point) Source {
 	return Source{
 		Time: timeOf(cmp.Or(at.Time, c.Start.Time)),
 		Disk: r.ID,
@@ -61,7 +62,7 @@ func (s *Service) inLog(r disk.Record, node string, c chain.Chain, at chain.Poin
 
 // Current returns the present state of a disk.
 func (s *Service) Current(ctx context.Context, r disk.Record) (Source, error) {
-	parts, err := s.capture(ctx, r, "")
+	parts, err := s.syncLogs(ctx, r, "")
 	if err != nil {
 		return Source{}, err
 	}
@@ -69,18 +70,18 @@ func (s *Service) Current(ctx context.Context, r disk.Record) (Source, error) {
 	if !ok {
 		return Source{}, chain.ErrGone
 	}
-	return s.inLog(r, parts[0].node, c, c.End), nil
+	return s.sourceInLog(r, parts[0].node, c, c.End), nil
 }
 
 // Named returns a snapshot.
 func (s *Service) Named(ctx context.Context, r disk.Record, name string) (src Source, err error) {
-	parts := s.list(ctx, r)
+	parts := s.listHistories(ctx, r)
 	newest := int64(0)
 	for _, p := range parts {
 		for _, pin := range p.Pins {
 			for _, c := range p.Chains {
 				if pin.Name == name && pin.Created >= newest && c.Contains(pin.Position) {
-					src = s.inLog(r, p.node, c, pin.Point)
+					src = s.sourceInLog(r, p.node, c, pin.Point)
 					newest = pin.Created
 				}
 			}
@@ -88,7 +89,7 @@ func (s *Service) Named(ctx context.Context, r disk.Record, name string) (src So
 	}
 	if src.read == nil {
 		text := fmt.Sprintf("snapshot %.80q not found", name)
-		return src, cmp.Or[error](interruption(parts), s.describe(r, parts).lacks(text))
+		return src, cmp.Or[error](interruption(parts), s.describe(r, parts).notFound(text))
 	}
 	return src, nil
 }
@@ -96,7 +97,7 @@ func (s *Service) Named(ctx context.Context, r disk.Record, name string) (src So
 // At returns the last state from before a time. If several chains cover that time, the most advanced state wins: the
 // others are on a copy that was behind, or on a deposed writer.
 func (s *Service) At(ctx context.Context, r disk.Record, at time.Time) (src Source, err error) {
-	parts := s.list(ctx, r)
+	parts := s.listHistories(ctx, r)
 	if err := interruption(parts); err != nil { // that node may have the most advanced state
 		return src, err
 	}
@@ -115,13 +116,13 @@ func (s *Service) At(ctx context.Context, r disk.Record, at time.Time) (src Sour
 			}
 			order := cmp.Or(cmp.Compare(found.Point.Epoch, best.Epoch), cmp.Compare(found.Point.Time, best.Time))
 			if src.read == nil || order >= 0 {
-				src = s.inLog(r, p.node, c, found.Point)
+				src = s.sourceInLog(r, p.node, c, found.Point)
 				best = found.Point
 			}
 		}
 	}
 	if src.read == nil && err == nil {
-		err = s.describe(r, parts).lacksTime(at)
+		err = s.describe(r, parts).timeNotFound(at)
 	}
 	return src, err
 }

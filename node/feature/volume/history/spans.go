@@ -35,7 +35,10 @@ func layouts(ctx context.Context, st *volumebackup.Store, list []object) (out []
 		}
 		return known[i]
 	}
+
 	for first := 0; first < len(list); first = out[len(out)-1].end {
+		// The object at same has the layout of first, and the one at other does not. Try the last object first, because
+		// most disks have only one layout.
 		same := first
 		other := len(list)
 		for next := other - 1; same+1 < other; next = (same + other) / 2 {
@@ -52,8 +55,9 @@ func layouts(ctx context.Context, st *volumebackup.Store, list []object) (out []
 	return out, err
 }
 
-// spare returns old without the objects that the last backup of a volume needs, if that volume has left the disk.
-func spare(ctx context.Context, st *volumebackup.Store, list, old []object) ([]object, error) {
+// withoutLastBackups returns old without the objects that the last backup of a volume needs, if that volume has left
+// the disk. No later backup has that volume, so its data would otherwise be gone.
+func withoutLastBackups(ctx context.Context, st *volumebackup.Store, list, old []object) ([]object, error) {
 	if len(old) == 0 {
 		return nil, nil
 	}
@@ -95,11 +99,11 @@ func spansOf(ctx context.Context, st *volumebackup.Store, app, own string, v dis
 		return nil, err
 	}
 	disks := map[string][]object{}
-	for _, o := range parse(l.Complete) {
+	for _, o := range parseObjects(l.Complete) {
 		disks[o.disk()] = append(disks[o.disk()], o)
 	}
 	for _, id := range slices.Sorted(maps.Keys(disks)) {
-		list, _ := distinct(disks[id])
+		list, _ := splitMerged(disks[id])
 		all, err := layouts(ctx, st, list)
 		if err != nil {
 			return nil, err
@@ -110,12 +114,14 @@ func spansOf(ctx context.Context, st *volumebackup.Store, app, own string, v dis
 			if id == own && len(all) == 1 && all[0].dirs == nil { // a restore reports the damage
 				dir = v.Dir
 			}
+			// The span continues across the layouts in which only other volumes have changed.
 			for i+1 < len(all) && all[i+1].dirs[v.Name] == dir {
 				i++
 			}
 			if dir == "" {
 				continue
 			}
+
 			o := list[first]
 			last := list[all[i].end-1]
 			continuesPrevious := first > 0 && (o.follows(list[first-1]) || o.number == list[first-1].number+1)

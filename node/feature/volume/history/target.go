@@ -17,39 +17,43 @@ import (
 func (s *Service) InBackup(ctx context.Context, b *volumebackup.Source) (Source, error) {
 	s.readers.Add(1)
 	context.AfterFunc(ctx, func() { s.readers.Add(-1) })
-	return find(ctx, b)
+	return findInBackup(ctx, b)
 }
 
-func find(ctx context.Context, w *volumebackup.Source) (Source, error) {
+// findInBackup selects the objects that rebuild the wanted state: a base, and its frames up to the wanted time.
+func findInBackup(ctx context.Context, w *volumebackup.Source) (Source, error) {
 	l, err := w.Store.List(ctx, w.Dir)
 	if err != nil {
 		return Source{}, err
 	}
-	all, _ := distinct(parse(l.Complete))
+	all, _ := splitMerged(parseObjects(l.Complete))
 	all = slices.DeleteFunc(all, func(o object) bool { return o.number > w.Number })
 	b := backedUp{store: w.Store, key: w.Key, until: chain.Forever}
 	if !w.At.IsZero() {
 		b.until = w.At.UnixMilli()
 	}
+
+	// Find the last object that ends by that time.
 	i := len(all) - 1
 	for i >= 0 && all[i].written > b.until {
 		i--
 	}
-	gone := api.NotFoundf("the target has no backup of %s/%s from that time", w.Volume.App, w.Volume.Name).
+	notFound := api.NotFoundf("the target has no backup of %s/%s from that time", w.Volume.App, w.Volume.Name).
 		WithHint("run `piccolo backup archives %s/%s`", w.Volume.App, w.Volume.Name)
 	if i < 0 {
-		return Source{}, gone
+		return Source{}, notFound
 	}
 	if b.objects = lineage(all[:i+1]); b.objects == nil {
 		return Source{}, api.Conflictf("%w: a file that %s needs is missing", volumebackup.ErrDamaged, all[i].name()).
 			WithHint("choose an earlier time with --at")
 	}
+	// The next object may begin with frames from before that time.
 	if i+1 < len(all) && all[i+1].follows(all[i]) {
 		b.objects = append(b.objects, all[i+1])
 	}
 	src, err := b.source(ctx, w.Volume.Name)
 	if err == nil && !src.Has(w.Volume.Name) {
-		err = gone
+		err = notFound
 	}
 	return src, err
 }
@@ -73,12 +77,15 @@ type backedUp struct {
 	until   int64
 }
 
+// source returns the state at the time until. If that is inside the last object, it reads that object once to find
+// where to cut it off.
 func (b backedUp) source(ctx context.Context, volume string) (Source, error) {
 	last := b.objects[len(b.objects)-1]
 	src, m, err := describe(ctx, b.store, last)
 	if err != nil || !src.Has(volume) {
 		return src, err
 	}
+
 	length := last.bytes
 	if err = m.Opens(b.key); err == nil && last.written > b.until {
 		err = b.store.Get(ctx, last.name(), b.key, func(r io.Reader) (err error) {
@@ -90,6 +97,7 @@ func (b backedUp) source(ctx context.Context, volume string) (Source, error) {
 			return err
 		})
 	}
+
 	for _, o := range b.objects {
 		src.bytes += o.bytes
 	}

@@ -31,11 +31,11 @@ type updates struct {
 	// Spec identifies the containers that write to the disk in that revision.
 	Spec string `json:"spec"`
 	// Snapshots is ordered from oldest to newest.
-	Snapshots []leftBy `json:"snapshots,omitempty"`
+	Snapshots []updateSnapshot `json:"snapshots,omitempty"`
 }
 
-// leftBy is a snapshot of the data as the containers with a certain Spec left it.
-type leftBy struct {
+// updateSnapshot is a snapshot of the data as the containers with a certain Spec left it.
+type updateSnapshot struct {
 	Name string `json:"name"`
 	Spec string `json:"spec"`
 }
@@ -48,7 +48,7 @@ type trial struct {
 	app      workload.App
 	services []string
 	// before is the snapshot that preceded the update.
-	before leftBy
+	before updateSnapshot
 }
 
 // usersOf returns the services of a revision that mount a disk, and a digest of their containers' specs.
@@ -66,6 +66,8 @@ func usersOf(app workload.App, r disk.Record) (services []string, spec string) {
 	return services, fmt.Sprintf("%.12x", sum.Sum(nil))
 }
 
+// homes limits each disk to the revision that prepareUpdate has admitted, so that no new container changes the data
+// before its snapshot is taken.
 func (s *Service) homes() map[string]workload.Home {
 	homes := map[string]workload.Home{}
 	for _, r := range s.disks.All() {
@@ -122,6 +124,7 @@ func (s *Service) prepareUpdate(ctx context.Context, w records.Writer, r disk.Re
 	if !known || next.Spec == row.Value.Spec || r.Phase == state.Creating {
 		return save(ctx)
 	}
+
 	if s.Missing(r) {
 		return api.Unavailablef("the writer is missing") // its services cannot start anyway
 	}
@@ -133,6 +136,8 @@ func (s *Service) prepareUpdate(ctx context.Context, w records.Writer, r disk.Re
 			return nil // the rollout reports a failure
 		}
 	}
+
+	// Stop the services, so that the snapshot has the data as the old containers left it.
 	hold, err := s.Hold(ctx, "taking a snapshot before the update", r)
 	if err != nil {
 		return err
@@ -142,25 +147,28 @@ func (s *Service) prepareUpdate(ctx context.Context, w records.Writer, r disk.Re
 	if now, _ := s.updates.Get(r.ID); now.Revision != row.Revision {
 		return store.ErrConflict
 	}
-	made := leftBy{Name: s.SnapshotName("update"), Spec: row.Value.Spec}
-	kept, err := s.undoTrial(ctx, w, r, next.Spec, made.Name)
+
+	// Undoing a failed update makes the snapshot too. Without a snapshot, the update continues with a warning.
+	made := updateSnapshot{Name: s.SnapshotName("update"), Spec: row.Value.Spec}
+	keptByUndo, err := s.undoTrial(ctx, w, r, next.Spec, made.Name)
 	if err != nil {
 		s.warn(r, err, "cannot restore the data of the earlier revision")
 	}
-	if !kept {
-		_, err = s.capture(ctx, r, made.Name)
+	if !keptByUndo {
+		_, err = s.syncLogs(ctx, r, made.Name)
 	}
 	s.mu.Lock()
 	delete(s.trials, r.ID)
-	if err == nil && !kept {
+	if err == nil && !keptByUndo {
 		s.trials[r.ID] = trial{term: w.Term, epoch: r.Epoch, app: app, services: services, before: made}
 	}
 	s.mu.Unlock()
-	if err == nil || kept {
+	if err == nil || keptByUndo {
 		next.Snapshots = append(next.Snapshots, made)
 	} else {
 		s.warn(r, err, "updating without a snapshot")
 	}
+
 	for len(next.Snapshots) > keptUpdates {
 		oldest := next.Snapshots[0]
 		s.askAll(ctx, r.Nodes(), r.ID, mirror.Query{Do: mirror.DoUnpin, Name: oldest.Name}, listTimeout)

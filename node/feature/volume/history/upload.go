@@ -60,6 +60,8 @@ type attempt struct {
 	store   *volumebackup.Store
 }
 
+// run uploads what the target lacks, and deletes and merges older objects. It connects only if there is work. After a
+// failure, the next attempt lists the target again, because its contents are uncertain.
 func (a *attempt) run(ctx context.Context, open func() (*volumebackup.Store, error)) (err error) {
 	c, ok := a.history.Growing()
 	if !ok {
@@ -70,6 +72,7 @@ func (a *attempt) run(ctx context.Context, open func() (*volumebackup.Store, err
 	if !relist && unchanged() && len(a.garbage) == 0 {
 		return nil
 	}
+
 	defer func() {
 		if err != nil {
 			a.series = nil
@@ -81,16 +84,17 @@ func (a *attempt) run(ctx context.Context, open func() (*volumebackup.Store, err
 	defer a.store.Close()
 	var list []object
 	if relist {
-		if list, err = a.inspect(ctx); err != nil {
+		if list, err = a.listTarget(ctx); err != nil {
 			return err
 		}
 	}
-	sweepErr := a.sweep(ctx) // first, because the target may be full
+
+	sweepErr := a.deleteGarbage(ctx) // first, because the target may be full
 	if a.recipient != a.store.Recipient() {
 		a.last.chain = "" // one key must open a base and all its frames
 	}
 	if !unchanged() {
-		if err := a.send(ctx, c); err != nil {
+		if err := a.uploadMissing(ctx, c); err != nil {
 			return err
 		}
 	}
@@ -99,13 +103,13 @@ func (a *attempt) run(ctx context.Context, open func() (*volumebackup.Store, err
 	return cmp.Or(finishErr, volumebackup.Explain(sweepErr, "the backup is stored, but older ones cannot be removed"))
 }
 
-// inspect learns from the target where to continue and what to delete. It returns the objects that stay.
-func (a *attempt) inspect(ctx context.Context) ([]object, error) {
+// listTarget learns from the target where to continue and what to delete. It returns the objects that stay.
+func (a *attempt) listTarget(ctx context.Context) ([]object, error) {
 	series, l, err := a.List(ctx, a.store)
 	if err != nil {
 		return nil, err
 	}
-	list, merged := distinct(parse(l.Complete))
+	list, merged := splitMerged(parseObjects(l.Complete))
 	a.series = series
 	a.listed = a.now
 	a.last = object{}
@@ -114,6 +118,7 @@ func (a *attempt) inspect(ctx context.Context) ([]object, error) {
 	if len(list) == 0 {
 		return nil, nil
 	}
+
 	a.last = list[len(list)-1]
 	needed := lineage(list)
 	base, err := a.verify(ctx, needed)
@@ -122,17 +127,19 @@ func (a *attempt) inspect(ctx context.Context) ([]object, error) {
 	} else if err != nil {
 		return nil, err
 	}
+	// An unchecked base leaves recipient empty, so run starts a new one.
 	if base.Meta[volumebackup.MetaChecked] != "" {
 		a.based = time.Unix(needed[0].uploaded, 0)
 		a.recipient = base.Recipient
 	}
+
 	all := list
-	list, old := expire(list, a.now, series.KeepOf, a.recordLosses(ctx, l)...)
-	if old, err = spare(ctx, a.store, all, old); err != nil {
+	list, old := splitExpired(list, a.now, series.KeepOf, a.recordLosses(ctx, l)...)
+	if old, err = withoutLastBackups(ctx, a.store, all, old); err != nil {
 		return nil, err
 	}
 	recent := func(o object) bool { return a.now.Sub(time.Unix(o.uploaded, 0)) <= a.Keep }
-	abandoned := slices.DeleteFunc(parse(l.Partial), recent)
+	abandoned := slices.DeleteFunc(parseObjects(l.Partial), recent)
 	a.garbage = newestFirst(slices.Concat(merged, old, abandoned))
 	return list, nil
 }
@@ -154,8 +161,8 @@ func (a *attempt) verify(ctx context.Context, needed []object) (volumebackup.Man
 	return m, nil
 }
 
-// sweep deletes the garbage in order.
-func (a *attempt) sweep(ctx context.Context) error {
+// deleteGarbage deletes the garbage in order.
+func (a *attempt) deleteGarbage(ctx context.Context) error {
 	for deleted := 0; len(a.garbage) > 0; deleted++ {
 		if a.Continuous && deleted >= maxDeletions {
 			break // the next attempt continues
@@ -181,12 +188,13 @@ func (a *attempt) chainOf(o object) (chain.Chain, bool) {
 	return chain.Chain{}, false
 }
 
-// send uploads what the target lacks of the growing chain.
-func (a *attempt) send(ctx context.Context, c chain.Chain) (err error) {
+// uploadMissing uploads what the target lacks of the growing chain. A continuous backup appends frames to the last
+// object while it can. Otherwise it uploads a new base.
+func (a *attempt) uploadMissing(ctx context.Context, c chain.Chain) (err error) {
 	start := c.End
 	if previous, ok := a.chainOf(a.last); ok && a.Continuous {
 		if a.last.to < previous.End.Position {
-			err = a.append(ctx, previous, previous.End, false)
+			err = a.uploadObject(ctx, previous, previous.End, false)
 		}
 		// Objects expire only behind a base, so a chain that grows slowly is uploaded again as one. A chain that has
 		// ended may be damaged, which must not hold up its successor.
@@ -198,17 +206,18 @@ func (a *attempt) send(ctx context.Context, c chain.Chain) (err error) {
 			start = c.Start
 		}
 	}
+
 	if err = a.series.Begin(ctx, a.store); err == nil {
-		err = a.append(ctx, c, start, true)
+		err = a.uploadObject(ctx, c, start, true)
 	}
 	if err == nil && start != c.End {
-		err = a.append(ctx, c, c.End, false)
+		err = a.uploadObject(ctx, c, c.End, false)
 	}
 	return err
 }
 
-// append uploads a chain up to a point, from its base or from the last object.
-func (a *attempt) append(ctx context.Context, c chain.Chain, to chain.Point, base bool) error {
+// uploadObject uploads a chain up to a point, from its base or from the last object.
+func (a *attempt) uploadObject(ctx context.Context, c chain.Chain, to chain.Point, base bool) error {
 	o := object{
 		number:   a.last.number + 1,
 		uploaded: a.now.Unix(),
@@ -275,6 +284,8 @@ func (a *attempt) mergeAll(ctx context.Context, list []object) {
 	}
 }
 
+// merge uploads a run as one object, and adds its parts to the garbage. It skips a run that has an earlier key, or
+// during which the disk's volumes changed.
 func (a *attempt) merge(ctx context.Context, c chain.Chain, run []object) error {
 	o := run[len(run)-1]
 	first, err := a.store.Manifest(ctx, run[0].name())

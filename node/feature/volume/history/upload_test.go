@@ -196,7 +196,7 @@ func (w *world) replay(src Source) (int, error) {
 }
 
 func (w *world) find(st *volumebackup.Store, at time.Time, last int) (Source, error) {
-	return find(w.Context(), &volumebackup.Source{
+	return findInBackup(w.Context(), &volumebackup.Source{
 		Archive: volumebackup.Archive{Number: last}, Wanted: volumebackup.Wanted{Key: w.key, At: at}, Dir: "disks/shop/" + w.record.ID,
 		Volume: workload.Data{App: "shop", Name: "db"}, Store: st,
 	})
@@ -319,7 +319,7 @@ func TestOverfilledTargetRecovers(t *testing.T) {
 	}
 
 	w.work(1, time.Minute)
-	if l, _ := w.store.List(t.Context(), "disks/shop/d/1"); !slices.ContainsFunc(parse(l.Complete), func(o object) bool { return o.base }) {
+	if l, _ := w.store.List(t.Context(), "disks/shop/d/1"); !slices.ContainsFunc(parseObjects(l.Complete), func(o object) bool { return o.base }) {
 		t.Error("no checked base was uploaded outside the full directory")
 	}
 	w.work(125, time.Minute)
