@@ -63,8 +63,9 @@ func await(ctx context.Context, timeout time.Duration, step string, done func() 
 	return true
 }
 
-// acquireSoon is like acquire, but waits for a short or interrupted operation to end.
-func (s *Service) acquireSoon(ctx context.Context, record holdRecord) (h *Hold, err error) {
+// acquireOrWait is like acquire, but waits for a short or interrupted operation to end. It fails if that operation has
+// moved the data.
+func (s *Service) acquireOrWait(ctx context.Context, record holdRecord) (h *Hold, err error) {
 	held := func(other holdRecord) bool {
 		return slices.ContainsFunc(other.Keys, func(key string) bool { return slices.Contains(record.Keys, key) })
 	}
@@ -75,6 +76,7 @@ func (s *Service) acquireSoon(ctx context.Context, record holdRecord) (h *Hold, 
 		}
 		return ids
 	}
+
 	before := nodes()
 	await(ctx, busyTimeout, "waiting for another operation on the volume", func() bool {
 		err = errBusy
@@ -83,6 +85,7 @@ func (s *Service) acquireSoon(ctx context.Context, record holdRecord) (h *Hold, 
 		}
 		return !errors.Is(err, errBusy)
 	})
+
 	unmoved := func(was, is string) bool { return was == "" || was == is }
 	if err == nil && !slices.EqualFunc(before, nodes(), unmoved) {
 		h.Release() // the caller has prepared for the old node

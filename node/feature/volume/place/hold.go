@@ -40,7 +40,7 @@ type Hold struct {
 
 // Lock excludes other holds on the data with the given keys, and leaves their services running.
 func (s *Service) Lock(ctx context.Context, keys ...string) (*Hold, error) {
-	return s.acquireSoon(ctx, holdRecord{Keys: keys})
+	return s.acquireOrWait(ctx, holdRecord{Keys: keys})
 }
 
 // TryLock is like Lock, but does not wait for another hold.
@@ -54,7 +54,7 @@ func (s *Service) Hold(ctx context.Context, reason string, data ...workload.Data
 	for _, d := range data {
 		record.Keys = append(record.Keys, d.Key)
 	}
-	h, err := s.acquireSoon(ctx, record)
+	h, err := s.acquireOrWait(ctx, record)
 	if err != nil {
 		return nil, err
 	}
@@ -69,6 +69,8 @@ func (s *Service) Hold(ctx context.Context, reason string, data ...workload.Data
 	return h, nil
 }
 
+// acquire stores a hold under a new lease, and renews it until the hold ends. It returns errBusy if another hold has
+// one of the keys.
 func (s *Service) acquire(ctx context.Context, record holdRecord) (*Hold, error) {
 	renewed := time.Now()
 	lease, err := s.h.Store.GrantForRemoval(ctx, leaseTime)
@@ -94,6 +96,8 @@ func (s *Service) acquire(ctx context.Context, record holdRecord) (*Hold, error)
 	return h, nil
 }
 
+// renew keeps the lease alive. If it cannot, it cancels the hold before the lease expires, so that the work on the
+// volumes ends before their services start again.
 func (h *Hold) renew(lease store.LeaseID, renewed time.Time) {
 	lost := api.Interruptedf("this master lost contact with the others").
 		WithHint("run `piccolo status`, then try again")
@@ -109,6 +113,8 @@ func (h *Hold) renew(lease store.LeaseID, renewed time.Time) {
 	}
 }
 
+// awaitStop waits until no container uses the current files of d. It fails if their node is lost, because its
+// containers may still be writing.
 func (h *Hold) awaitStop(d workload.Data) error {
 	for deadline := time.Now().Add(stopTimeout); ; {
 		l, located := h.s.Location(d.Key)

@@ -94,7 +94,7 @@ func New(h *feature.Host) *Service {
 	h.Homes(s.homes)
 	h.Homes(s.downloadHomes)
 	h.Plan(notesName, s.plan)
-	h.Reconcile(s.recall, master.ReportsChanged|master.NodesChanged|master.EpochChanged, s.locations)
+	h.Reconcile(s.recoverLocations, master.ReportsChanged|master.NodesChanged|master.EpochChanged, s.locations)
 	h.Admit(s.admit)
 	return s
 }
@@ -114,7 +114,7 @@ func (s *Service) admit(app workload.App) error {
 			continue
 		}
 		for _, name := range d.Services {
-			scalesOut := multiplies(before.Services, *app.Service(name))
+			scalesOut := becomesReplicated(before.Services, *app.Service(name))
 			if scalesOut && !d.Remote && !transfer.PlaceOf(app, d).Definition.Floating {
 				return api.Conflictf("cannot run more instances of service %s: "+
 					"volume %s/%s was moved or restored, so they would all share its files", name, d.App, d.Name).
@@ -136,14 +136,16 @@ func (s *Service) admit(app workload.App) error {
 	return nil
 }
 
-// multiplies reports whether next has several instances, and the service of that name in before has at most one.
-func multiplies(before []workload.Service, next workload.Service) bool {
+// becomesReplicated reports whether next has several instances, and the service of that name in before has at most one.
+func becomesReplicated(before []workload.Service, next workload.Service) bool {
 	several := func(s workload.Service) bool {
 		return s.Name == next.Name && (s.Replicas > 1 || s.Mode == workload.ModeGlobal)
 	}
 	return several(next) && !slices.ContainsFunc(before, several)
 }
 
+// homes gives the scheduler the node of each volume with a Location. Its services wait while a hold stops them, or if
+// that node was removed, because they would start without their data anywhere else.
 func (s *Service) homes() map[string]workload.Home {
 	homes := map[string]workload.Home{}
 	for _, l := range s.locations.Values() {
@@ -166,6 +168,7 @@ func (s *Service) homes() map[string]workload.Home {
 			}
 		}
 	}
+
 	for _, hold := range s.holds.Values() {
 		for _, key := range hold.Keys {
 			home := homes[key]
@@ -237,35 +240,36 @@ func (s *Service) Location(key string) (Location, bool) {
 func (s *Service) Locations() []Location { return s.locations.Values() }
 
 // Nodes returns the IDs of the nodes that have current files of the data. Each replica of a service may have its own.
+// Without a Location, it prefers the nodes whose services use the data to those that only store it.
 func (s *Service) Nodes(d workload.Data) []string {
 	if l, ok := s.Location(d.Key); ok {
 		return []string{l.Node}
 	}
-	var have, use []string
+	var storing, using []string
 	for _, v := range s.h.Cluster.Volumes() {
 		if v.Name == d.Volume {
-			have = append(have, v.Node)
+			storing = append(storing, v.Node)
 			if len(v.UsedBy) > 0 {
-				use = append(use, v.Node)
+				using = append(using, v.Node)
 			}
 		}
 	}
-	if len(have) == 0 { // a bind mount, or a volume that its first container has yet to create
+	if len(storing) == 0 { // a bind mount, or a volume that its first container has yet to create
 		for _, i := range s.h.Status().Placed(d.App) {
 			if slices.Contains(d.Services, i.Service) {
-				use = append(use, i.Node)
+				using = append(using, i.Node)
 			}
 		}
 	}
 	for node, kept := range s.h.Status().Paths() {
 		if slices.ContainsFunc(kept.Paths, func(k workload.KeptPath) bool { return k.Key() == d.Key }) {
-			have = append(have, node)
+			storing = append(storing, node)
 		}
 	}
-	if len(use) == 0 {
-		use = have
+	if len(using) == 0 {
+		using = storing
 	}
-	return slices.Compact(slices.Sorted(slices.Values(use)))
+	return slices.Compact(slices.Sorted(slices.Values(using)))
 }
 
 // Where returns the only node that has the data. It fails if there is none or several, or if that node is lost.
@@ -336,17 +340,19 @@ func (s *Service) Forget(ctx context.Context, key, node string) error {
 		return nil
 	}
 	l := r.Value
+
 	// Without the Location, a report from before the deletion would let the service start there, on an empty volume.
-	reported := func() []workload.KeptVolume {
+	otherCopies := func() []workload.KeptVolume {
 		return slices.DeleteFunc(s.h.Cluster.Volumes(), func(v workload.KeptVolume) bool {
 			return v.Name != key || v.Node == l.Node
 		})
 	}
 	await(ctx, busyTimeout, "waiting for the node to confirm the deletion", func() bool {
-		return !slices.ContainsFunc(reported(), func(v workload.KeptVolume) bool { return v.Node == node })
+		return !slices.ContainsFunc(otherCopies(), func(v workload.KeptVolume) bool { return v.Node == node })
 	})
+
 	l.Old = slices.DeleteFunc(slices.Clone(l.Old), func(id string) bool { return id == node })
-	locatedByReports := func() bool { return l.Path == "" && len(reported()) == 0 }
+	locatedByReports := func() bool { return l.Path == "" && len(otherCopies()) == 0 }
 	if len(l.Old) == 0 && (l.Node == node || locatedByReports()) {
 		return records.Commit(ctx, s.locations.Delete(r.Key, r.Revision))
 	}

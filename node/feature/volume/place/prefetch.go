@@ -38,7 +38,7 @@ func servePrefetch(n *feature.Node) {
 // Prefetch brings a node the images of the apps' services that use the data with the given keys, while those services
 // still run. That shortens the downtime, and keeps them from stopping for an image that cannot be had.
 func (s *Service) Prefetch(ctx context.Context, node string, keys []string, apps ...workload.App) error {
-	lock, err := s.acquireSoon(ctx, holdRecord{Keys: keys, Standby: node})
+	lock, err := s.acquireOrWait(ctx, holdRecord{Keys: keys, Standby: node})
 	if err != nil {
 		return err
 	}

@@ -30,6 +30,7 @@ type note struct {
 // notes holds notes by Location.Key.
 type notes map[string]note
 
+// newer reports whether n was first recorded after other.
 func (n note) newer(other note) bool {
 	return cmp.Or(n.Recalled, n.Revision) > cmp.Or(other.Recalled, other.Revision)
 }
@@ -51,7 +52,7 @@ func serveNotes(n *feature.Node) {
 	have := saved.Value
 	n.Report(notesName, have.value())
 	n.OnWholePlan(func(p workload.Plan) {
-		have = have.after(p, n.Epoch().Gaps)
+		have = have.afterPlan(p, n.Epoch().Gaps)
 		n.Report(notesName, have.value())
 		if reflect.DeepEqual(have.value(), saved.Value.value()) {
 			return
@@ -64,8 +65,9 @@ func serveNotes(n *feature.Node) {
 	})
 }
 
-// after returns the notes that a node keeps when it applies p.
-func (n notes) after(p workload.Plan, lost workload.Gaps) notes {
+// afterPlan returns the notes that a node keeps when it applies p. Those are the plan's, and its own newer ones if the
+// masters have lost them or its services still use the data.
+func (n notes) afterPlan(p workload.Plan, lost workload.Gaps) notes {
 	next := notes{}
 	part := p.Features[notesName]
 	unreadable := part != nil && (json.Unmarshal(part, &next) != nil || next == nil)
@@ -100,12 +102,13 @@ func (s *Service) plan(node string) any {
 	return planned.value()
 }
 
-// recall stores the locations that the nodes know from a part of the history that the masters have lost.
-func (s *Service) recall(ctx context.Context, w records.Writer) (again time.Duration) {
+// recoverLocations stores the locations that the nodes know from a part of the history that the masters have lost.
+func (s *Service) recoverLocations(ctx context.Context, w records.Writer) (again time.Duration) {
 	lost := s.h.Epoch().Gaps
 	if lost == "" {
 		return 0
 	}
+
 	newest := notes{}
 	for _, node := range s.h.Cluster.Nodes() {
 		reported, _ := feature.Reported[notes](s.h, node.ID, notesName)
@@ -115,6 +118,7 @@ func (s *Service) recall(ctx context.Context, w records.Writer) (again time.Dura
 			}
 		}
 	}
+
 	for key, n := range newest {
 		row, known := s.locations.Get(recordKey(key))
 		if !n.newer(note{Location: row.Value, Revision: row.Revision}) {

@@ -33,7 +33,7 @@ func TestNotesOutlastOlderPlans(t *testing.T) {
 		if c.planned != nil {
 			p.Features[notesName], _ = json.Marshal(c.planned)
 		}
-		if got := c.had.after(p, workload.Gaps("").With(10, 100))[key]; got.Revision != c.want {
+		if got := c.had.afterPlan(p, workload.Gaps("").With(10, 100))[key]; got.Revision != c.want {
 			t.Errorf("%s: got %+v, want revision %d", name, got, c.want)
 		}
 	}
