@@ -73,6 +73,8 @@ func (k *keeper) VolumesChanged() { wake.Up(k.changed) }
 
 func (k *keeper) Enclosed(dir, sub string) bool { return transfer.Marked(dir, sub) }
 
+// Enclose copies an anonymous volume to the directory sub of the protected data in dir, and marks that directory. Files
+// that are already there stay, unless replace is set.
 func (k *keeper) Enclose(ctx context.Context, volume, dir, sub string, replace bool) error {
 	from := transfer.Place{Volume: volume}
 	to := transfer.Place{Path: filepath.Join(dir, sub), Binds: []string{dir}}
@@ -162,7 +164,7 @@ func (k *keeper) run(ctx context.Context) error {
 		for _, v := range list {
 			at := announced.Index(v.Name)
 			wasOld := at >= 0 && announced[at].Old()
-			if spare(v) && !wasOld {
+			if prunable(v) && !wasOld {
 				k.event(v, " is no longer in use, and is kept as old copy ", ref(v), ": see `piccolo volume ls`")
 			}
 		}
@@ -172,7 +174,7 @@ func (k *keeper) run(ctx context.Context) error {
 }
 
 func (k *keeper) event(v runner.AnonymousVolume, text ...any) {
-	app, service, _ := split(v.Slot)
+	app, service, _ := splitSlot(v.Slot)
 	subject := []any{"app ", app, ": the anonymous volume of ", service, " at ", v.Target}
 	k.Event("OldCopy", app, v.Name, workload.SeverityWarning, workload.Say(slices.Concat(subject, text)...))
 }
@@ -192,15 +194,15 @@ func (k *keeper) report(list runner.Anonymous) {
 	k.Report(name, list)
 }
 
-// spare reports whether v is an old copy that no container is about to receive. Only such a volume may be pruned.
-func spare(v runner.AnonymousVolume) bool { return v.Old() && !v.Next }
+// prunable reports whether v is an old copy that no container is about to receive. Only such a volume may be pruned.
+func prunable(v runner.AnonymousVolume) bool { return v.Old() && !v.Next }
 
 // prune deletes the old copies that are empty or surplus, and returns the volumes that exist.
 func (k *keeper) prune(ctx context.Context) runner.Anonymous {
 	k.deleting.Lock()
 	defer k.deleting.Unlock()
 	list := slices.Clone(k.Runner.Anonymous())
-	if !slices.ContainsFunc(list, spare) {
+	if !slices.ContainsFunc(list, prunable) {
 		return list
 	}
 	volumes, err := k.Podman.Volumes(ctx)
@@ -211,14 +213,17 @@ func (k *keeper) prune(ctx context.Context) runner.Anonymous {
 	for _, v := range volumes {
 		dirs[v.Name] = v.Mountpoint
 	}
+
+	// Delete the empty copies first, so that they do not count toward the limit.
 	list = slices.DeleteFunc(list, func(v runner.AnonymousVolume) bool {
-		if !spare(v) || !isEmpty(dirs[v.Name]) {
+		if !prunable(v) || !isEmpty(dirs[v.Name]) {
 			return false
 		}
 		err := k.remove(ctx, v.Name)
 		return err == nil
 	})
-	old := slices.DeleteFunc(slices.Clone(list), func(v runner.AnonymousVolume) bool { return !spare(v) })
+
+	old := slices.DeleteFunc(slices.Clone(list), func(v runner.AnonymousVolume) bool { return !prunable(v) })
 	measure := func(v runner.AnonymousVolume) (int64, error) {
 		u, err := k.here.Stat(ctx, transfer.Place{Volume: v.Name})
 		return u.Bytes, err
@@ -274,8 +279,8 @@ func isEmpty(dir string) bool {
 	return errors.Is(err, io.EOF)
 }
 
-// split is the inverse of workload.SlotName.
-func split(slot string) (app, service, number string) {
+// splitSlot is the inverse of workload.SlotName.
+func splitSlot(slot string) (app, service, number string) {
 	app, rest, _ := strings.Cut(slot, "/")
 	service, number, _ = strings.Cut(rest, "/")
 	return app, service, number
@@ -283,6 +288,6 @@ func split(slot string) (app, service, number string) {
 
 // ref returns a volume's name on the command line.
 func ref(v runner.AnonymousVolume) string {
-	app, service, _ := split(v.Slot)
+	app, service, _ := splitSlot(v.Slot)
 	return app + "/" + service + "-" + v.Name[:min(len(v.Name), 8)]
 }

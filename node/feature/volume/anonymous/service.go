@@ -57,13 +57,15 @@ func (s *Service) All() (all []Volume) {
 		list, _ := feature.Reported[runner.Anonymous](s.h, n.ID, name)
 		for _, reported := range list {
 			v := Volume{AnonymousVolume: reported, Node: n}
-			v.App, v.Service, _ = split(v.Slot)
-			replaces := func(other topology.Node) bool { return !other.Lost() && len(s.planned(other, v.Slot)) > 0 }
+			v.App, v.Service, _ = splitSlot(v.Slot)
+			replaces := func(other topology.Node) bool {
+				return !other.Lost() && len(s.plannedInstances(other, v.Slot)) > 0
+			}
 			// A lost node keeps its plan after a failover.
 			failedOver := func() bool { return n.Lost() && slices.ContainsFunc(nodes, replaces) }
 			current := !v.Old() || v.Next
 			if current && !failedOver() {
-				v.UsedBy = s.planned(n, v.Slot)
+				v.UsedBy = s.plannedInstances(n, v.Slot)
 			}
 			all = append(all, v)
 		}
@@ -71,8 +73,8 @@ func (s *Service) All() (all []Volume) {
 	return all
 }
 
-// planned returns the IDs of a slot's instances in a node's plan.
-func (s *Service) planned(n topology.Node, slot string) (ids []string) {
+// plannedInstances returns the IDs of a slot's instances in a node's plan.
+func (s *Service) plannedInstances(n topology.Node, slot string) (ids []string) {
 	for _, i := range s.h.PlanOf(n.ID).Instances {
 		if workload.SlotName(i.App, i.Service, i.Slot) == slot {
 			ids = append(ids, i.ID)
@@ -91,9 +93,9 @@ func (s *Service) Find(ref string) (Volume, bool) {
 	return Volume{}, false
 }
 
-// obstacle returns why the anonymous volumes of a service cannot be enclosed in the data of a mount, or "". Instances
-// that had separate files would share them.
-func (s *Service) obstacle(app workload.App, service workload.Service, m workload.Mount) string {
+// whyNotEnclosed returns why the anonymous volumes of a service cannot be enclosed in the data of a mount, or "".
+// Instances that had separate files would share them.
+func (s *Service) whyNotEnclosed(app workload.App, service workload.Service, m workload.Mount) string {
 	writes := func(o workload.Mount) bool { return o.Source == m.Source && o.HoldsData() && !o.ReadOnly }
 	for _, other := range app.Services {
 		if other.Name != service.Name && slices.ContainsFunc(other.Spec.Mounts, writes) {
@@ -129,7 +131,7 @@ func (s *Service) plan(instances map[string][]workload.Instance) func(node strin
 				if p.Copies != nil { // wait for the disk: the plain files are being copied to it
 					protected = i.Homes[m.Source].Dir != ""
 				}
-				if !protected || service == nil || s.obstacle(app, *service, m) != "" {
+				if !protected || service == nil || s.whyNotEnclosed(app, *service, m) != "" {
 					continue
 				}
 				if part == nil {
@@ -161,7 +163,8 @@ func (s *Service) alerts() (list []workload.Alert) {
 				if above.Target == target || i.State == workload.StateLost {
 					continue
 				}
-				why := s.obstacle(app, service, above)
+
+				why := s.whyNotEnclosed(app, service, above)
 				hint := "mount a named volume at " + target + ", or a tmpfs if its files do not matter"
 				if why == "" {
 					why = "it is copied there when the service next starts"
@@ -199,6 +202,7 @@ func (s *Service) Pass(ctx context.Context, volumes []Volume, to topology.Node) 
 	if err := Supported(to); err != nil {
 		return nil, err
 	}
+
 	var r request
 	var made []transfer.Place
 	dest := transfer.On(s.h, to.ID)
@@ -210,6 +214,7 @@ func (s *Service) Pass(ctx context.Context, volumes []Volume, to topology.Node) 
 			dest.Abandon(ctx, place)
 		}
 	}()
+
 	for _, v := range volumes {
 		if v.Node.ID != to.ID {
 			id := make([]byte, 32) // as Podman names them
