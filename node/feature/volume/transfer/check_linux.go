@@ -15,7 +15,7 @@ func Check(in io.Reader) (files int, size int64, err error) {
 		return 0, 0, err
 	}
 	defer plain.Close()
-	for archive := tar.NewReader(unending{plain}); ; {
+	for archive := tar.NewReader(strictEOF{plain}); ; {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
 			_, err = io.Copy(io.Discard, plain) // verifies the checksum of a compressed archive
@@ -23,7 +23,7 @@ func Check(in io.Reader) (files int, size int64, err error) {
 		} else if err != nil {
 			return 0, 0, err
 		}
-		switch _, err = new(extractor).local(h.Name); {
+		switch _, err = new(extractor).localPath(h.Name); {
 		case err != nil:
 		case h.Size > maxFile:
 			err = fmt.Errorf("the file is too large: the limit is %d TiB", maxFile>>40)

@@ -65,9 +65,10 @@ func Main(ctx context.Context, arg string, in io.Reader, out, status io.Writer) 
 // maxStatus limits what is read from the privileged command's stderr, in bytes.
 const maxStatus = 64 << 10
 
-// privileged runs a job in the privileged command. in and out may be nil. It returns without waiting for a read from in
-// that blocks, and ignores errors of in: the command notices that its input is incomplete.
-func privileged(ctx context.Context, program string, j job, in io.Reader, out io.Writer) (r result, err error) {
+// runPrivileged runs a job in the privileged command. in and out may be nil. It returns without waiting for a read from
+// in that blocks, and ignores errors of in: the command notices that its input is incomplete.
+func runPrivileged(ctx context.Context, program string, j job, in io.Reader, out io.Writer) (r result, err error) {
+	// These are the two ends of the command's standard input, output and error.
 	var ours, theirs [3]*os.File
 	closeAll := func(files *[3]*os.File) {
 		for _, f := range files {
@@ -81,7 +82,8 @@ func privileged(ctx context.Context, program string, j job, in io.Reader, out io
 			return r, err
 		}
 	}
-	ours[0], theirs[0] = theirs[0], ours[0]
+	ours[0], theirs[0] = theirs[0], ours[0] // the command reads its input, and writes the other two
+
 	arg, _ := json.Marshal(j) // cannot fail
 	command := []string{program, Command, string(arg)}
 	err = unit.Attach(ctx, "piccolo-transfer", "Piccolo's transfer of a volume", command,
@@ -90,6 +92,7 @@ func privileged(ctx context.Context, program string, j job, in io.Reader, out io
 	if err != nil {
 		return r, fmt.Errorf("start piccolo %s: %w", Command, err)
 	}
+
 	defer context.AfterFunc(ctx, func() { closeAll(&ours) })()
 	if in != nil {
 		go func() {

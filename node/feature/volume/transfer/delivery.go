@@ -122,6 +122,8 @@ func (d Delivery) Due(path string, hasArchive bool) (current string, due bool) {
 		needsUpdate := r.Current != d.ID && (d.ID != "" || slices.Contains(r.Versions, ""))
 		return r.Current, interrupted || needsUpdate
 	}
+
+	// A path without a record can get one from its time as a plain volume, or from the archive.
 	_, ok = readRecord(d.Plain)
 	_, err := os.Lstat(path)
 	canAdopt := d.ID != "" && hasArchive
@@ -191,14 +193,14 @@ func CopyRecord(ctx context.Context, from Node, fromPath string, to Node, toPath
 // compareQuickly answers a comparison without the privileged command if the project's files were delivered last.
 func (j job) compareQuickly(path string, out io.Writer) (done bool, err error) {
 	r, known := readRecord(path)
-	_, missing := os.Lstat(path)
+	_, statErr := os.Lstat(path)
 	unchanged := known && r.Digest == j.Delivery.Digest && !r.HasLeft
 	needsFiles := !unchanged || j.Delivery.Inspect
-	if needsFiles && !os.IsNotExist(missing) {
+	if needsFiles && !os.IsNotExist(statErr) {
 		return false, nil
 	}
 	return true, json.NewEncoder(out).Encode(Comparison{
-		Exists:  missing == nil,
+		Exists:  statErr == nil,
 		Known:   known,
 		Current: r.Current,
 		Digest:  r.Digest,

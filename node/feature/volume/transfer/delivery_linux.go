@@ -51,8 +51,8 @@ type version struct {
 	Instead tree.Tree `json:"instead,omitempty"`
 }
 
-// all returns the files that count as delivered.
-func (v version) all() tree.Tree { return v.Left.With(v.Files) }
+// deliveredFiles returns the files that count as delivered.
+func (v version) deliveredFiles() tree.Tree { return v.Left.With(v.Files) }
 
 // listsOnly returns the version without the user's consent, and without what a rollback needs.
 func (v version) listsOnly() version {
@@ -74,7 +74,7 @@ func lockProject(ctx context.Context, path string, d Delivery) (p *project, unlo
 	if !workload.ValidDelivery(d.ID) || !workload.ValidDelivery(d.From) {
 		return nil, nil, api.Invalidf("invalid delivery")
 	}
-	parent, _, err := pin(filepath.Dir(path))
+	parent, _, err := pinDir(filepath.Dir(path))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -135,7 +135,7 @@ func (p *project) open() error {
 	return nil
 }
 
-func (p *project) save() error { return p.write("record", p.record) }
+func (p *project) saveRecord() error { return p.write("record", p.record) }
 
 func (p *project) write(name string, value any) error {
 	text, err := json.Marshal(value)
@@ -150,8 +150,8 @@ func (p *project) version(id string) (v version, err error) {
 	return v, cmp.Or(err, json.Unmarshal(text, &v))
 }
 
-// put stores a version, and makes it the newest of the record. The caller must save that.
-func (p *project) put(id string, v version) error {
+// putVersion stores a version, and makes it the newest of the record. The caller must save that.
+func (p *project) putVersion(id string, v version) error {
 	p.Versions = append(slices.DeleteFunc(p.Versions, func(o string) bool { return o == id }), id)
 	return p.write("version-"+id, v)
 }
@@ -161,15 +161,15 @@ func (p *project) put(id string, v version) error {
 func (p *project) adopt(id string, v version) error {
 	if last, err := p.version(p.Current); err == nil && !last.Delivered { // its consent is used up
 		last.Delivered = true
-		if err := p.put(p.Current, last); err != nil {
+		if err := p.putVersion(p.Current, last); err != nil {
 			return err
 		}
 	}
-	if err := p.put(id, v.listsOnly()); err != nil {
+	if err := p.putVersion(id, v.listsOnly()); err != nil {
 		return err
 	}
 	p.setCurrent(id, v)
-	return cmp.Or(p.save(), disk.SyncDir(filepath.Dir(p.dir)))
+	return cmp.Or(p.saveRecord(), disk.SyncDir(filepath.Dir(p.dir)))
 }
 
 // setCurrent makes the record name a delivery. The caller must save it.
@@ -180,7 +180,8 @@ func (p *project) setCurrent(id string, v version) {
 	p.HasLeft = len(v.Left) > 0
 }
 
-// compare also returns the files that count as delivered.
+// compare returns what a delivery of files would change, and the files that count as delivered. Without a record, every
+// difference is a conflict, because the service may have made it.
 func (p *project) compare(files tree.Tree) (c Comparison, base tree.Tree, err error) {
 	c = Comparison{
 		Exists:    true,
@@ -201,16 +202,18 @@ func (p *project) compare(files tree.Tree) (c Comparison, base tree.Tree, err er
 		}
 		return c, base, nil
 	}
+
 	last, err := p.version(p.Current)
 	if err != nil {
 		return c, nil, err
 	}
-	base = last.all()
+	base = last.deliveredFiles()
 	remove := p.toRemove(base, files)
 	left := tree.Left(base, files, remove)
 	s := p.states(base, left.With(files))
 	s.Restored = last.Restored
 	changes, conflicts := s.Plan()
+
 	choices := p.choices()
 	_, kept, _ := choices.Resolve(conflicts)
 	for _, change := range changes {
@@ -256,7 +259,7 @@ func (p *project) differsFrom(base tree.Tree) bool {
 		name, _ := filepath.Rel(p.path, file) // file is below path
 		seen++
 		if err != nil || !matches(file, base[name]) {
-			return fs.ErrExist
+			return fs.ErrExist // any error ends the walk
 		}
 		return nil
 	})
@@ -266,9 +269,9 @@ func (p *project) differsFrom(base tree.Tree) bool {
 // errNoParent means that a path's parent is missing, or is not reached through directories alone.
 var errNoParent = fmt.Errorf("its directory was moved or replaced: %w", fs.ErrNotExist)
 
-// within calls do with a path for file that no container can redirect. do must not follow a link.
-func within(file string, do func(pinned string) error) error {
-	dir, pinned, err := pin(filepath.Dir(file))
+// withPinnedParent calls do with a path for file that no container can redirect. do must not follow a link.
+func withPinnedParent(file string, do func(pinned string) error) error {
+	dir, pinned, err := pinDir(filepath.Dir(file))
 	if errors.As(err, new(*api.Error)) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
 		return errNoParent
 	} else if err != nil {
@@ -280,7 +283,7 @@ func within(file string, do func(pinned string) error) error {
 
 // entryAt describes a file, which counts as changed if it cannot be read. Without read, a file's Sum is meaningless.
 func entryAt(file string, read bool) (e tree.Entry) {
-	err := within(file, func(pinned string) error {
+	err := withPinnedParent(file, func(pinned string) error {
 		info, err := os.Lstat(pinned)
 		if err != nil {
 			return err
@@ -331,19 +334,19 @@ func (p *project) prepare(files tree.Tree, archive io.Reader) error {
 	}
 	overwrite, keep, undecided := p.choices().Resolve(c.Conflicts)
 	if len(undecided) > 0 {
-		return p.conflict(undecided)
+		return p.conflictError(undecided)
 	}
 	v := version{Files: files, Overwrite: overwrite, Keep: keep, Remove: p.toRemove(base, files)}
 	if err := p.receive(files, archive); err != nil {
 		return err
 	}
-	if err := p.put(p.ID, v); err != nil {
+	if err := p.putVersion(p.ID, v); err != nil {
 		return err
 	}
 	return p.prune()
 }
 
-func (p *project) conflict(files tree.Tree) error {
+func (p *project) conflictError(files tree.Tree) error {
 	return api.Conflictf("the service has written to %s, and the project differs in %s: "+
 		"deploy with --overwrite-files or --keep-files",
 		cmp.Or(p.Plain, p.path), files.List(""))
@@ -381,8 +384,8 @@ func (p *project) sync() error {
 	return os.NewSyscallError("sync "+p.dir, unix.Syncfs(int(dir.Fd())))
 }
 
-// listing returns the tree of a tar.gz archive, or nil if it is invalid or too large.
-func listing(archive []byte) tree.Tree {
+// treeOfArchive returns the tree of a tar.gz archive, or nil if it is invalid or too large.
+func treeOfArchive(archive []byte) tree.Tree {
 	plain, err := gzip.NewReader(bytes.NewReader(archive))
 	if err != nil {
 		return nil
@@ -411,7 +414,7 @@ func (p *project) deliver(in io.Reader) (skipped string, err error) {
 	if err != nil || alreadyDelivered {
 		return "", err
 	}
-	files := listing(archive)
+	files := treeOfArchive(archive)
 	if files == nil || files.Digest() != tree.DigestOf(p.ID) { // the first contents of an earlier delivery
 		files = nil
 		archive = nil
@@ -422,14 +425,15 @@ func (p *project) deliver(in io.Reader) (skipped string, err error) {
 		}
 		return "", p.adopt(p.ID, version{Files: files})
 	}
+
 	last, err := p.version(p.Current)
 	if err != nil {
 		return "", err
 	}
 	next, err := p.version(p.ID)
-	lost := err != nil && files == nil
+	filesLost := err != nil && files == nil
 	switch {
-	case lost:
+	case filesLost:
 		err = errors.New("this node does not have the files of the revision")
 	case err != nil:
 		next = version{Files: files}
@@ -442,9 +446,12 @@ func (p *project) deliver(in io.Reader) (skipped string, err error) {
 	if err == nil {
 		return "", nil
 	}
+
+	// The service may start on its present files only if no half-finished change remains. They then count as this
+	// delivery.
 	olderRevision := p.Delivery.Revision < p.record.Revision
 	undone := len(p.Moves) == 0
-	maySkip := (lost || olderRevision) && undone
+	maySkip := (filesLost || olderRevision) && undone
 	if !maySkip {
 		return "", err
 	}
@@ -452,9 +459,9 @@ func (p *project) deliver(in io.Reader) (skipped string, err error) {
 	return err.Error(), p.adopt(p.ID, last)
 }
 
-// forward returns the states for a new delivery, and the files that it leaves.
-func (p *project) forward(last, next version) (s tree.States, left tree.Tree) {
-	base := last.all()
+// deliveryStates returns the states for a new delivery, and the files that it leaves.
+func (p *project) deliveryStates(last, next version) (s tree.States, left tree.Tree) {
+	base := last.deliveredFiles()
 	left = tree.Left(base, next.Files, next.Remove)
 	s = p.states(base, left.With(next.Files))
 	s.Keep = next.Keep
@@ -462,11 +469,11 @@ func (p *project) forward(last, next version) (s tree.States, left tree.Tree) {
 	return s, left
 }
 
-// backward is like forward for a rollback. That undoes what later deliveries did, so it also removes the files that
-// they added, unless a delivery has shown that the project no longer has them.
-func (p *project) backward(last, next version) (s tree.States, left tree.Tree) {
-	base := last.all()
-	earlier := next.all()
+// rollbackStates is like deliveryStates for a rollback. That undoes what later deliveries did, so it also removes the
+// files that they added, unless a delivery has shown that the project no longer has them.
+func (p *project) rollbackStates(last, next version) (s tree.States, left tree.Tree) {
+	base := last.deliveredFiles()
+	earlier := next.deliveredFiles()
 	remove := last.Files
 	instead := maps.Clone(next.Instead)
 	if p.ID == "" { // this may also be a removed app that is deployed again from a checkout without the path
@@ -495,14 +502,16 @@ func (p *project) backward(last, next version) (s tree.States, left tree.Tree) {
 func (p *project) update(last, next version) error {
 	var s tree.States
 	if next.Delivered {
-		s, next.Left = p.backward(last, next)
+		s, next.Left = p.rollbackStates(last, next)
 	} else {
-		s, next.Left = p.forward(last, next)
+		s, next.Left = p.deliveryStates(last, next)
 	}
 	if len(next.Left) > maxLeft {
 		deleted := func(name string, _ tree.Entry) bool { return inodeOf(filepath.Join(p.path, name)) == 0 }
 		maps.DeleteFunc(next.Left, deleted)
 	}
+
+	// While planning, remember each file that the service has changed, so that a rollback can return to it.
 	last.Delivered = true
 	last.Instead = tree.Tree{}
 	s.Node = func(name string) tree.Entry {
@@ -514,7 +523,7 @@ func (p *project) update(last, next version) error {
 	}
 	changes, conflicts := s.Plan()
 	if len(conflicts) > 0 {
-		return p.conflict(conflicts)
+		return p.conflictError(conflicts)
 	}
 	for _, c := range changes {
 		if c.Have.Sum == tree.Dir && c.Want.Sum != "" { // it is replaced with all its contents
@@ -526,19 +535,21 @@ func (p *project) update(last, next version) error {
 			})
 		}
 	}
+
 	moves, err := p.movesFor(changes, s.Base, next.Delivered)
 	if err != nil {
 		return err
 	}
-	if err := p.put(p.Current, last); err != nil {
+	if err := p.putVersion(p.Current, last); err != nil {
 		return err
 	}
 	if err := p.commit(moves, next); err != nil {
 		return err
 	}
+	// Remove the directories last, children first.
 	for _, c := range slices.Backward(changes) {
 		if c.Have.Sum == tree.Dir && c.Want.Sum == "" {
-			_ = within(filepath.Join(p.path, c.Path), unix.Rmdir) // it stays if the service has files in it
+			_ = withPinnedParent(filepath.Join(p.path, c.Path), unix.Rmdir) // it stays if the service has files in it
 		}
 	}
 	return nil
@@ -548,7 +559,7 @@ func (p *project) update(last, next version) error {
 // before that undoes them.
 func (p *project) commit(moves []move, next version) error {
 	p.Moves = moves
-	err := p.save()
+	err := p.saveRecord()
 	for _, m := range moves {
 		if err == nil {
 			err = p.rename(m.From, m.To, m.Exchange)
@@ -558,13 +569,14 @@ func (p *project) commit(moves []move, next version) error {
 		err = p.sync()
 	}
 	if err == nil {
-		err = p.put(p.ID, next)
+		err = p.putVersion(p.ID, next)
 	}
+
 	before := p.record
 	if err == nil {
 		p.record = record{Revision: p.Delivery.Revision, Versions: p.Versions}
 		p.setCurrent(p.ID, next)
-		err = p.save()
+		err = p.saveRecord()
 	}
 	if err != nil {
 		p.record = before

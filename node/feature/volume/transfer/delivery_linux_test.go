@@ -62,7 +62,7 @@ func filled(t *testing.T, files string, record bool) *site {
 	s, archive := &site{t: t, path: filepath.Join(dir, "data")}, packed(t, files)
 	_, err = inProcess().Import(t.Context(), Place{Path: s.path}, bytes.NewReader(archive), Options{File: strings.HasPrefix(files, "data=")})
 	if must(t, err); record {
-		s.id = listing(archive).Digest()
+		s.id = treeOfArchive(archive).Digest()
 		_, err = inProcess().Deliver(t.Context(), s.path, Delivery{ID: s.id}, bytes.NewReader(archive))
 		must(t, err)
 	}
@@ -109,9 +109,9 @@ func (s *site) want(files string) {
 // prepare returns the new delivery, or the conflicts that prevent it.
 func (s *site) prepare(files string, d Delivery) (id, conflicts string) {
 	archive := packed(s.t, files)
-	list, err := json.Marshal(listing(archive))
+	list, err := json.Marshal(treeOfArchive(archive))
 	must(s.t, err)
-	d.Digest, d.From = listing(archive).Digest(), s.id
+	d.Digest, d.From = treeOfArchive(archive).Digest(), s.id
 	d.ID = fmt.Sprint(d.Digest, "-", s.revision)
 	c, err := inProcess().Compare(s.t.Context(), s.path, d, bytes.NewReader(list))
 	must(s.t, err)
@@ -267,11 +267,11 @@ func TestCrashAtAnyMoveIsUndone(t *testing.T) {
 		id, _ := s.prepare(after, Delivery{Overwrite: true, Paths: tree.Choices{Remove: []string{"."}}})
 		p := &project{Delivery: Delivery{ID: id}, ctx: t.Context(), path: s.path, dir: s.path + recordSuffix}
 		must(t, p.open())
-		base := listing(packed(t, before))
-		changes, _ := p.states(base, listing(packed(t, after))).Plan()
+		base := treeOfArchive(packed(t, before))
+		changes, _ := p.states(base, treeOfArchive(packed(t, after))).Plan()
 		var err error
 		p.Moves, err = p.movesFor(changes, base, false)
-		must(t, err, p.save())
+		must(t, err, p.saveRecord())
 		all = len(p.Moves)
 		for _, m := range p.Moves[:done] {
 			must(t, p.rename(m.From, m.To, m.Exchange))

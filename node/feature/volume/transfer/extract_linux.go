@@ -53,7 +53,7 @@ func extract(ctx context.Context, dir string, in io.Reader, o Options) (record [
 		noReserve:   o.NoReserve,
 		buffer:      make([]byte, 64*block),
 	}
-	switch err = x.all(in); {
+	switch err = x.extractAll(in); {
 	case err == nil:
 		return x.record, nil
 	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
@@ -101,10 +101,10 @@ func decompress(in io.Reader) (io.ReadCloser, error) {
 	return io.NopCloser(r), nil
 }
 
-// unending turns EOF into an error. Package tar would accept an archive that is cut off between two entries.
-type unending struct{ io.Reader }
+// strictEOF turns EOF into an error. Package tar would accept an archive that is cut off between two entries.
+type strictEOF struct{ io.Reader }
 
-func (u unending) Read(b []byte) (int, error) {
+func (u strictEOF) Read(b []byte) (int, error) {
 	n, err := u.Reader.Read(b)
 	switch {
 	case !errors.Is(err, io.EOF):
@@ -115,13 +115,14 @@ func (u unending) Read(b []byte) (int, error) {
 	return 0, io.ErrUnexpectedEOF
 }
 
-func (x *extractor) all(in io.Reader) error {
+// extractAll extracts every entry, and then checks that only zeros follow the archive's end marker.
+func (x *extractor) extractAll(in io.Reader) error {
 	plain, err := decompress(in)
 	if err != nil {
 		return err
 	}
 	defer plain.Close()
-	archive := tar.NewReader(unending{plain})
+	archive := tar.NewReader(strictEOF{plain})
 	found := false
 	for {
 		h, err := archive.Next()
@@ -131,7 +132,7 @@ func (x *extractor) all(in io.Reader) error {
 			return err
 		}
 		name := h.Name
-		written, err := x.entry(h, archive)
+		written, err := x.extractEntry(h, archive)
 		if err != nil {
 			return fmt.Errorf("%.200q: %w", name, err)
 		}
@@ -146,7 +147,7 @@ func (x *extractor) all(in io.Reader) error {
 		case !isZero(x.buffer[:n]):
 			return errors.New("it has data after its end marker")
 		case errors.Is(err, io.EOF):
-			return x.leave("")
+			return x.finishDirs("")
 		case err != nil:
 			return err
 		}
@@ -155,8 +156,8 @@ func (x *extractor) all(in io.Reader) error {
 
 func isZero(b []byte) bool { return bytes.Count(b, []byte{0}) == len(b) }
 
-// local returns the path of an entry in the volume, or "" if all of it is stripped.
-func (x *extractor) local(name string) (string, error) {
+// localPath returns the path of an entry in the volume, or "" if all of it is stripped.
+func (x *extractor) localPath(name string) (string, error) {
 	parts := strings.FieldsFunc(name, func(r rune) bool { return r == '/' })
 	switch {
 	case path.IsAbs(name), slices.Contains(parts, ".."):
@@ -169,7 +170,8 @@ func (x *extractor) local(name string) (string, error) {
 	return path.Clean(strings.Join(parts[x.strip:], "/")), nil
 }
 
-func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err error) {
+// extractEntry creates one entry of the archive. written is false if the entry was skipped.
+func (x *extractor) extractEntry(h *tar.Header, content io.Reader) (written bool, err error) {
 	if h.Typeflag == tar.TypeXGlobalHeader {
 		x.collectRecord(h)
 		return false, nil
@@ -178,7 +180,7 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 	if x.skipDevices && isDevice {
 		return false, nil
 	}
-	if h.Name, err = x.local(h.Name); err != nil {
+	if h.Name, err = x.localPath(h.Name); err != nil {
 		return false, err
 	}
 	nameless := h.Name == "" || h.Name == "."
@@ -187,7 +189,9 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 	} else if h.Name == "" {
 		return false, nil
 	}
-	if err := errors.Join(x.leave(h.Name), x.spend(block), x.root.MkdirAll(path.Dir(h.Name), 0o755)); err != nil {
+
+	parent := path.Dir(h.Name)
+	if err := errors.Join(x.finishDirs(h.Name), x.accountSpace(block), x.root.MkdirAll(parent, 0o755)); err != nil {
 		return false, err
 	}
 	// A later entry replaces an earlier one. It never writes through a link.
@@ -199,6 +203,7 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 			return false, err
 		}
 	}
+
 	switch h.Typeflag {
 	case tar.TypeDir:
 		records, err := attributeRecords(h)
@@ -216,7 +221,7 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 		})
 		return true, x.root.MkdirAll(h.Name, 0o700)
 	case tar.TypeLink:
-		target, err := x.local(h.Linkname)
+		target, err := x.localPath(h.Linkname)
 		if err != nil {
 			return false, err
 		}
@@ -226,11 +231,11 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 		}
 		return true, err
 	case tar.TypeReg, tar.TypeGNUSparse:
-		err = x.file(h, content)
+		err = x.writeFile(h, content)
 	case tar.TypeSymlink: // only a container follows it, so it may point anywhere
 		err = x.root.Symlink(h.Linkname, h.Name)
 	case tar.TypeFifo:
-		err = x.at(h.Name, func(name string) error { return unix.Mkfifo(name, 0o600) })
+		err = x.withResolvedParent(h.Name, func(name string) error { return unix.Mkfifo(name, 0o600) })
 	case tar.TypeChar, tar.TypeBlock:
 		err = errors.New("device nodes are not allowed")
 	default:
@@ -239,10 +244,10 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 	if err != nil {
 		return false, err
 	}
-	return true, x.attributes(h)
+	return true, x.setAttributes(h)
 }
 
-// attributeRecords returns the PAX records that attributes reads. They are cloned, because all records of a header
+// attributeRecords returns the PAX records that setAttributes reads. They are cloned, because all records of a header
 // share one string.
 func attributeRecords(h *tar.Header) (map[string]string, error) {
 	records := map[string]string{}
@@ -259,15 +264,15 @@ func attributeRecords(h *tar.Header) (map[string]string, error) {
 	return records, nil
 }
 
-// leave sets the attributes of the open directories that do not contain name, or of all of them for "".
-func (x *extractor) leave(name string) error {
+// finishDirs sets the attributes of the open directories that do not contain name, or of all of them for "".
+func (x *extractor) finishDirs(name string) error {
 	for len(x.open) > 0 {
 		dir := x.open[len(x.open)-1]
 		belowRoot := dir.Name == "." && name != "" && name != "."
 		if belowRoot || strings.HasPrefix(name, dir.Name+"/") {
 			break
 		}
-		if err := x.attributes(dir); err != nil {
+		if err := x.setAttributes(dir); err != nil {
 			return fmt.Errorf("directory %.200q: %w", dir.Name, err)
 		}
 		x.open = x.open[:len(x.open)-1]
@@ -275,8 +280,8 @@ func (x *extractor) leave(name string) error {
 	return nil
 }
 
-// spend accounts for n more bytes. It fails before the disk is full, because the node needs that disk too.
-func (x *extractor) spend(n int) error {
+// accountSpace accounts for n more bytes. It fails before the disk is full, because the node needs that disk too.
+func (x *extractor) accountSpace(n int) error {
 	if x.unchecked += n; x.unchecked < checkEvery || x.noReserve {
 		return x.ctx.Err()
 	}
@@ -288,7 +293,8 @@ func (x *extractor) spend(n int) error {
 	return err
 }
 
-func (x *extractor) file(h *tar.Header, content io.Reader) (err error) {
+// writeFile writes a regular file, and keeps the holes of a sparse one.
+func (x *extractor) writeFile(h *tar.Header, content io.Reader) (err error) {
 	if h.Size > maxFile {
 		return fmt.Errorf("the file is too large: the limit is %d TiB", maxFile>>40)
 	}
@@ -315,7 +321,7 @@ func (x *extractor) file(h *tar.Header, content io.Reader) (err error) {
 			if _, err := f.WriteAt(data, at); err != nil {
 				return err
 			}
-			if err := x.spend(len(data)); err != nil {
+			if err := x.accountSpace(len(data)); err != nil {
 				return err
 			}
 		}
@@ -324,8 +330,9 @@ func (x *extractor) file(h *tar.Header, content io.Reader) (err error) {
 	return nil
 }
 
-// at calls do with a path for name whose directory has been resolved inside the root. do must not follow a symlink.
-func (x *extractor) at(name string, do func(string) error) error {
+// withResolvedParent calls do with a path for name whose directory has been resolved inside the root. do must not
+// follow a symlink.
+func (x *extractor) withResolvedParent(name string, do func(string) error) error {
 	dir, err := disk.OpenIn(x.root, path.Dir(name), os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
@@ -334,8 +341,9 @@ func (x *extractor) at(name string, do func(string) error) error {
 	return do(fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), path.Base(name)))
 }
 
-// attributes sets the owner first, because that clears the setuid bit and the capabilities.
-func (x *extractor) attributes(h *tar.Header) error {
+// setAttributes sets an entry's owner, mode, extended attributes and time. The owner comes first, because changing it
+// clears the setuid bit and the capabilities.
+func (x *extractor) setAttributes(h *tar.Header) error {
 	if min(h.Uid, h.Gid) < 0 || int64(max(h.Uid, h.Gid)) >= math.MaxUint32 {
 		return fmt.Errorf("invalid owner %d:%d", h.Uid, h.Gid)
 	}
@@ -355,7 +363,7 @@ func (x *extractor) attributes(h *tar.Header) error {
 			return err
 		}
 	}
-	return x.at(h.Name, func(name string) error {
+	return x.withResolvedParent(h.Name, func(name string) error {
 		for key, value := range h.PAXRecords {
 			if key, ok := strings.CutPrefix(key, xattr); ok && key != "security.selinux" {
 				key = strings.NewReplacer("%3D", "=", "%25", "%").Replace(key)

@@ -26,6 +26,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
+// run executes a job in the privileged command. kept becomes result.Kept.
 func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string, err error) {
 	path := j.Place.Path
 	if j.Place.Image != "" {
@@ -40,7 +41,10 @@ func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string,
 	if j.Do == doMark {
 		return "", mark(path)
 	}
-	if err := replaceable(path); err != nil {
+
+	// The remaining jobs replace or remove path. They work in its pinned parent, so that a container cannot redirect
+	// them with a symbolic link.
+	if err := checkReplaceable(path); err != nil {
 		return "", err
 	}
 	dir := filepath.Dir(path)
@@ -53,7 +57,7 @@ func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string,
 			return "", err
 		}
 	}
-	opened, pinned, err := pin(dir)
+	opened, pinned, err := pinDir(dir)
 	if errors.Is(err, fs.ErrNotExist) && j.Do != doCommit {
 		return "", nil // nothing to remove
 	} else if err != nil {
@@ -64,9 +68,9 @@ func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string,
 	return strings.Replace(kept, pinned, dir, 1), unpin(err, pinned, dir)
 }
 
-// pin opens a directory whose path had no symlinks, and fails if it has gained one. The returned path leads to that
+// pinDir opens a directory whose path had no symlinks, and fails if it has gained one. The returned path leads to that
 // directory until the file is closed, whatever a container renames meanwhile.
-func pin(dir string) (*os.File, string, error) {
+func pinDir(dir string) (*os.File, string, error) {
 	opened, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return nil, "", err
@@ -124,8 +128,8 @@ func (j job) change(ctx context.Context, path string, in io.Reader) (kept string
 	return "", api.Invalidf("unknown job %.40q", j.Do)
 }
 
-// replaceable returns an error if path must not be renamed or removed.
-func replaceable(path string) error {
+// checkReplaceable returns an error if path must not be renamed or removed.
+func checkReplaceable(path string) error {
 	system := strings.Fields("/ /bin /boot /dev /etc /home /lib /media /mnt /opt /proc /root " +
 		"/run /sbin /srv /sys /tmp /usr " +
 		"/usr/local /var /var/lib /var/lib/containers /var/lib/piccolo /var/log /var/tmp")
@@ -181,7 +185,7 @@ func (j job) export(ctx context.Context, path string, resolved bool, out io.Writ
 		name = "./" + filepath.Base(path)
 	}
 	if resolved {
-		opened, pinned, err := pin(dir)
+		opened, pinned, err := pinDir(dir)
 		if err != nil {
 			return err
 		}
@@ -233,6 +237,7 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 			path, op.Bytes(o.Size+Reserve), op.Bytes(free)).
 			WithHint("free up space, for example with `podman image prune --all`")
 	}
+
 	if err := os.Mkdir(staging, 0o755); err != nil {
 		return err
 	}
@@ -257,6 +262,7 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 			return err
 		}
 	}
+
 	record, err := extract(ctx, pathOf(dir), in, o)
 	if err != nil {
 		return err
@@ -266,6 +272,8 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 			return err
 		}
 	}
+
+	// The new files keep the volume's identity, so that its backups continue.
 	staged := pathOf(dir) + "/."
 	existing, statErr := os.Lstat(path)
 	replacesFile := statErr == nil && !existing.IsDir()
@@ -296,6 +304,7 @@ func commit(path, staging string, o Options) (kept string, err error) {
 			return "", api.Invalidf("%s is a single file, but the archive has no file of that name", path)
 		}
 	}
+
 	// A plain rename replaces an empty directory, but it would also replace a file.
 	hasContents := err == nil && (staged != staging || !isEmpty(path))
 	if hasContents {

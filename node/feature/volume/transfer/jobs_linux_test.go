@@ -258,7 +258,7 @@ func TestLinksBelowWritableBindsAreRefused(t *testing.T) {
 }
 
 func TestOneTurnPerKey(t *testing.T) {
-	var all turns
+	var all keyedLock
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	done, err := all.lock(ctx, "a")
@@ -274,11 +274,11 @@ func TestOneTurnPerKey(t *testing.T) {
 
 func TestSystemDirectoriesAreNotReplaceable(t *testing.T) {
 	for _, path := range []string{"/", "/etc", "/var/lib", "relative", ""} {
-		if replaceable(path) == nil {
+		if checkReplaceable(path) == nil {
 			t.Errorf("%q is replaceable", path)
 		}
 	}
-	must(t, replaceable(t.TempDir()))
+	must(t, checkReplaceable(t.TempDir()))
 }
 
 func FuzzExtract(f *testing.F) {

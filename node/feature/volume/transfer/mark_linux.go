@@ -9,7 +9,7 @@ import (
 
 // mark marks the directory at path, which must have no symlinks.
 func mark(path string) error {
-	dir, _, err := pin(path)
+	dir, _, err := pinDir(path)
 	if err != nil {
 		return err
 	}

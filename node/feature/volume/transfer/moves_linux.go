@@ -27,8 +27,8 @@ const (
 	keptIncoming = 3
 )
 
-// replaced returns the directories with replaced files, newest first.
-func (p *project) replaced() []string {
+// replacedDirs returns the directories with replaced files, newest first.
+func (p *project) replacedDirs() []string {
 	dirs := siblings(filepath.Join(p.dir, "replaced"), "-")
 	slices.Reverse(dirs)
 	return dirs
@@ -38,7 +38,7 @@ func (p *project) replaced() []string {
 // files, or in an old copy if it may exist nowhere else. back prefers replaced files to the project's, because they
 // have the owners and times that the service knew.
 func (p *project) movesFor(changes []tree.Change, base tree.Tree, back bool) (moves []move, err error) {
-	sources := p.replaced()
+	sources := p.replacedDirs()
 	number := 0
 	if len(sources) > 0 {
 		number, _ = strconv.Atoi(strings.TrimPrefix(filepath.Base(sources[0]), "replaced-")) // 0 on error
@@ -54,6 +54,7 @@ func (p *project) movesFor(changes []tree.Change, base tree.Tree, back bool) (mo
 	for n, dir := range sources {
 		sources[n] = p.filesIn(dir)
 	}
+
 	parent, name := filepath.Split(p.path)
 	add := func(from, to string, inode uint64, exchange bool) {
 		moves = append(moves, move{
@@ -73,7 +74,7 @@ func (p *project) movesFor(changes []tree.Change, base tree.Tree, back bool) (mo
 		if c.Want.Sum == "" && c.Have.Sum == tree.Dir {
 			continue
 		} else if c.Want.Sum != "" {
-			source, err = p.source(sources, n, c, base[c.Path])
+			source, err = p.prepareSource(sources, n, c, base[c.Path])
 		}
 		if err == nil && c.Have.Sum != "" {
 			err = os.MkdirAll(filepath.Dir(kept), 0o700)
@@ -85,7 +86,7 @@ func (p *project) movesFor(changes []tree.Change, base tree.Tree, back bool) (mo
 			add(live, kept, inode, false)
 		case c.Have.Sum == "":
 			add(source, live, inode, false)
-		default: // the path always exists
+		default: // an exchange, so that the live path exists at every moment
 			add(source, kept, inode, false)
 			add(kept, live, inode, true)
 		}
@@ -93,9 +94,9 @@ func (p *project) movesFor(changes []tree.Change, base tree.Tree, back bool) (mo
 	return moves, nil
 }
 
-// source returns a file that can become c.Want. A file from the project gets the owner that the service gave its
+// prepareSource returns a file that can become c.Want. A file from the project gets the owner that the service gave its
 // predecessor, and also the mode unless the project has changed that.
-func (p *project) source(dirs []string, n int, c tree.Change, was tree.Entry) (string, error) {
+func (p *project) prepareSource(dirs []string, n int, c tree.Change, was tree.Entry) (string, error) {
 	if c.Want.Sum == tree.Dir {
 		dir := filepath.Join(p.incoming(p.ID), ".piccolo-"+strconv.Itoa(n))
 		return dir, cmp.Or(
@@ -150,7 +151,7 @@ func (p *project) filesIn(dir string) string {
 
 // inodeOf returns 0 if there is no such file.
 func inodeOf(file string) (inode uint64) {
-	_ = within(file, func(pinned string) error {
+	_ = withPinnedParent(file, func(pinned string) error {
 		info, err := os.Lstat(pinned)
 		if err == nil {
 			inode = info.Sys().(*syscall.Stat_t).Ino
@@ -168,8 +169,8 @@ func (p *project) rename(from, to []byte, exchange bool) error {
 	if exchange {
 		flags = unix.RENAME_EXCHANGE
 	}
-	err := within(p.abs(from), func(from string) error {
-		return within(p.abs(to), func(to string) error {
+	err := withPinnedParent(p.abs(from), func(from string) error {
+		return withPinnedParent(p.abs(to), func(to string) error {
 			return unix.Renameat2(unix.AT_FDCWD, from, unix.AT_FDCWD, to, flags)
 		})
 	})
@@ -200,7 +201,7 @@ func (p *project) undo() error {
 	}
 	p.Moves = nil
 	p.dropEmptyOldCopies()
-	return p.save()
+	return p.saveRecord()
 }
 
 // replacedExpired reports whether the files that a delivery has replaced are beyond the limits. newer counts the later
@@ -225,18 +226,20 @@ func (p *project) prune() error {
 		old = append(old, filepath.Join(p.dir, "version-"+p.Versions[at]))
 		p.Versions = slices.Delete(p.Versions, at, at+1)
 	}
+
 	var size int64
-	for n, dir := range p.replaced() {
+	for n, dir := range p.replacedDirs() {
 		u, _ := stat(p.ctx, dir) // zero after an error
 		size += u.Bytes
 		if replacedExpired(n, size) {
-			if err := p.expire(dir); err != nil {
+			if err := p.expireReplaced(dir); err != nil {
 				return err
 			}
 		}
 	}
+
 	p.dropEmptyOldCopies()
-	err := p.save()
+	err := p.saveRecord()
 	for _, name := range old {
 		if err == nil {
 			err = os.RemoveAll(name)

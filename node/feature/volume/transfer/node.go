@@ -60,17 +60,17 @@ func ServeNode(n *feature.Node) {
 			_, err := here.run(ctx, j, s, s)
 			return err
 		case doStage, doPrepare:
-			return answer(s)(here.run(ctx, j, s, nil))
+			return replyTo(s)(here.run(ctx, j, s, nil))
 		}
-		return answer(s)(here.run(ctx, j, nil, nil))
+		return replyTo(s)(here.run(ctx, j, nil, nil))
 	})
 }
 
-// turns admits one caller per key at a time.
-type turns struct{ taken sync.Map }
+// keyedLock admits one caller per key at a time.
+type keyedLock struct{ taken sync.Map }
 
 // lock waits until key is free or ctx is done. The caller must call done to free the key.
-func (t *turns) lock(ctx context.Context, key string) (done func(), err error) {
+func (t *keyedLock) lock(ctx context.Context, key string) (done func(), err error) {
 	mine := make(chan struct{})
 	for {
 		other, busy := t.taken.LoadOrStore(key, mine)
@@ -88,7 +88,8 @@ func (t *turns) lock(ctx context.Context, key string) (done func(), err error) {
 	}
 }
 
-func answer(w io.Writer) func(result, error) error {
+// replyTo returns a function that writes the result of a job to w, or passes on its error.
+func replyTo(w io.Writer) func(result, error) error {
 	return func(r result, err error) error {
 		if err != nil {
 			return err
@@ -98,11 +99,11 @@ func answer(w io.Writer) func(result, error) error {
 }
 
 // Here returns the node on which this process runs.
-func Here(n *feature.Node) Node { return Node{local{Node: n, measuring: new(turns)}.runGuarded} }
+func Here(n *feature.Node) Node { return Node{local{Node: n, measuring: new(keyedLock)}.runGuarded} }
 
 type local struct {
 	*feature.Node
-	measuring *turns
+	measuring *keyedLock
 }
 
 // runGuarded runs a job so that it ends, and frees its slot, even if its file system hangs.
@@ -121,15 +122,18 @@ func (n local) runGuarded(ctx context.Context, j job, in io.Reader, out io.Write
 	})
 }
 
+// run resolves the job's place to a path. It answers the jobs that only inspect it, and passes the others to the
+// privileged command.
 func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r result, err error) {
 	if j.Place.Image != "" {
-		r, err = privileged(ctx, n.Program, j, nil, out)
+		r, err = runPrivileged(ctx, n.Program, j, nil, out)
 		r.Usage.Exists = err == nil
 		if j.Do == doExists && err != nil && api.Classify(err).Kind == api.KindNotFound {
 			err = nil
 		}
 		return r, err
 	}
+
 	volume := j.Place.Volume
 	if j.Do == doRemove && volume != "" { // the replaced contents are in the volume's directory too
 		return r, n.Podman.RemoveVolume(ctx, volume)
@@ -163,6 +167,7 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 	case path == "":
 		return r, api.NotFoundf("volume %s not found", volume)
 	}
+
 	j.Place = Place{Path: path, Binds: j.Place.Binds}
 	if j.Do == doCompare {
 		if done, err := j.compareQuickly(path, out); done {
@@ -170,10 +175,10 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 		}
 	}
 	if in == nil {
-		return privileged(ctx, n.Program, j, nil, out)
+		return runPrivileged(ctx, n.Program, j, nil, out)
 	}
 	source := &source{Reader: in}
-	r, err = privileged(ctx, n.Program, j, source, out)
+	r, err = runPrivileged(ctx, n.Program, j, source, out)
 	return r, cmp.Or(source.failed(), err)
 }
 

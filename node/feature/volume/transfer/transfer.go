@@ -230,6 +230,8 @@ func On(h *feature.Host, id string) Node {
 			return r, err
 		}
 		defer s.Close()
+
+		// Read the answer during the upload, because the node may refuse before it has read everything.
 		answered := make(chan error, 1)
 		go func() {
 			var answer []byte
