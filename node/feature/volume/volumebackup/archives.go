@@ -57,11 +57,11 @@ func nameOf(dir string, number int, at time.Time, suffix string) string {
 // archives returns the archives in dir, oldest first.
 func (s *Store) archives(ctx context.Context, dir string) ([]Archive, error) {
 	l, err := s.List(ctx, dir)
-	return parse(l.Complete), err
+	return parseArchives(l.Complete), err
 }
 
-// parse ignores the objects that are not archives.
-func parse(objects []target.Object) []Archive {
+// parseArchives ignores the objects that are not archives.
+func parseArchives(objects []target.Object) []Archive {
 	list := []Archive{}
 	for _, o := range objects {
 		if m := archiveName.FindStringSubmatch(path.Base(o.Name)); m != nil {
@@ -99,8 +99,8 @@ func (r *Series) partialExpired(partial, newest Archive, now time.Time) bool {
 	return pastRetention && superseded
 }
 
-// choose returns the newest archive, or if at is not zero, the newest that was made by then.
-func choose(list []Archive, at time.Time, what string) (Archive, error) {
+// chooseArchive returns the newest archive, or if at is not zero, the newest that was made by then.
+func chooseArchive(list []Archive, at time.Time, what string) (Archive, error) {
 	if len(list) == 0 {
 		return Archive{}, api.NotFoundf("the target has no backup of %s", what)
 	}
@@ -114,7 +114,7 @@ func choose(list []Archive, at time.Time, what string) (Archive, error) {
 		what, local(at), local(list[0].Time), local(list[len(list)-1].Time))
 }
 
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // OpenCluster opens the newest backup of key's cluster on a target, or the newest that was made by at. It needs no
 // cluster. The signature is not checked, because only a genuine backup contains the private key of the CA that the
@@ -139,7 +139,7 @@ func OpenCluster(
 			WithHint("use the path that contains the directory %s, as given to `piccolo backup target add`, "+
 				"and check that the recovery key is this cluster's", st.root)
 	} else if err == nil {
-		a, err = choose(list, at, what)
+		a, err = chooseArchive(list, at, what)
 	}
 	if err == nil {
 		r, err = t.Get(ctx, path.Join(st.root, a.Name))

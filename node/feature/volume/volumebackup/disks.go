@@ -40,21 +40,24 @@ type Job struct {
 	List  func(context.Context, *Store) (*Series, Listing, error)
 }
 
+// attemptDisk backs up the disk that a group's volumes share. The first task keeps the uploader, which remembers where
+// to continue.
 func (s *Service) attemptDisk(ctx context.Context, group []task, force bool) error {
 	t := group[0]
 	if t.disk == "" {
 		return ErrNotReady
 	}
 	j := Job{Data: t.data, Keep: t.keep(), Force: force}
-	j.List = func(ctx context.Context, st *Store) (*Series, Listing, error) { return s.series(ctx, st, t) }
+	j.List = func(ctx context.Context, st *Store) (*Series, Listing, error) { return s.listSeries(ctx, st, t) }
 	for _, o := range group {
 		j.Continuous = j.Continuous || o.data.Protection.Backup.Every == 0
 	}
+
 	var upload func(context.Context, Job) error
 	for _, o := range group[1:] { // it may have been the first before a deploy
-		s.update(o, func(st *state) { st.upload = nil })
+		s.withState(o, func(st *state) { st.upload = nil })
 	}
-	s.update(t, func(st *state) {
+	s.withState(t, func(st *state) {
 		if st.upload == nil {
 			st.upload = s.Disks.Uploader()
 		}

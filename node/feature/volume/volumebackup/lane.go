@@ -45,8 +45,9 @@ func (s *Service) currentTerm(t task) context.Context {
 	return nil
 }
 
-// enter waits for a task's turn. The returned context ends with the term, so that only one master writes to a target.
-func (s *Service) enter(ctx context.Context, t task) (_ context.Context, leave func(), _ error) {
+// awaitTurn waits for a task's turn. The returned context ends with the term, so that only one master writes to a
+// target.
+func (s *Service) awaitTurn(ctx context.Context, t task) (_ context.Context, leave func(), _ error) {
 	turn := s.laneOf(t).turn
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := func() bool { return false }
@@ -68,39 +69,42 @@ func (s *Service) enter(ctx context.Context, t task) (_ context.Context, leave f
 func (s *Service) run(ctx context.Context, group []task, manual bool) (err error) {
 	first := group[0]
 	force := manual
-	defer func() { err = Explain(err, "cannot back up %s", first.what()) }()
-	op.Report(ctx, op.Progress{Text: "preparing the backup of " + first.what()})
-	ctx, leave, err := s.enter(ctx, first)
+	defer func() { err = Explain(err, "cannot back up %s", first.label()) }()
+	op.Report(ctx, op.Progress{Text: "preparing the backup of " + first.label()})
+	ctx, leave, err := s.awaitTurn(ctx, first)
 	if err != nil {
 		return err
 	}
 	defer leave()
+
 	for _, t := range group {
-		s.update(t, func(st *state) {
+		s.withState(t, func(st *state) {
 			st.Running = true
 			force = force || st.repeat
 		})
-		defer s.update(t, func(st *state) { st.Running = false })
+		defer s.withState(t, func(st *state) { st.Running = false })
 	}
 	if first.protected() {
 		err = s.attemptDisk(ctx, group, force)
 	} else {
-		err = s.attempt(ctx, group, force)
+		err = s.attemptArchives(ctx, group, force)
 	}
+
+	// A canceled backup is not a failure. If this master still leads, the user has canceled it.
 	if err != nil && ctx.Err() != nil {
 		if s.currentTerm(first) != nil && !errors.Is(context.Cause(ctx), errInterrupted) {
-			s.withdraw(ctx, group)
+			s.clearUnfinished(ctx, group)
 		}
 		return context.Cause(ctx)
 	}
 	for _, t := range group {
-		s.record(t, err, !manual && !t.Stop)
+		s.recordOutcome(t, err, !manual && !t.Stop)
 	}
 	return err
 }
 
-// withdraw keeps the next leader from repeating a backup that the user has canceled, if the target responds.
-func (s *Service) withdraw(ctx context.Context, group []task) {
+// clearUnfinished keeps the next leader from repeating a backup that the user has canceled, if the target responds.
+func (s *Service) clearUnfinished(ctx context.Context, group []task) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	if st, err := s.Open(ctx, group[0].To); err == nil {

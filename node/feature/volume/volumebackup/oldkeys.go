@@ -29,16 +29,16 @@ func (s *Service) inheritMarker(ctx context.Context, st *Store) (bool, error) {
 	all, _, err := s.oldCAs.List(ctx)
 	for i := 0; err == nil && i < len(all); i++ {
 		var found bool
-		if found, err = st.marked(ctx, rootOf(all[i].Key)); found {
+		if found, err = st.hasMarker(ctx, rootOf(all[i].Key)); found {
 			return true, st.target.Put(ctx, path.Join(st.root, marker), strings.NewReader(readme))
 		}
 	}
 	return false, err
 }
 
-// former returns the directories that the cluster's former CAs used on the target of st, unless st is one of them. They
-// share its connection.
-func (s *Service) former(ctx context.Context, st *Store) (list []*Store, _ error) {
+// formerStores returns the directories that the cluster's former CAs used on the target of st, unless st is one of
+// them. They share its connection.
+func (s *Service) formerStores(ctx context.Context, st *Store) (list []*Store, _ error) {
 	if st.oldCA != nil {
 		return nil, nil
 	}

@@ -43,6 +43,7 @@ var Prune = op.Op[PruneRequest, Pruned]{
 	},
 }
 
+// prune serves Prune.
 func (s *Service) prune(ctx context.Context, _ auth.Principal, r PruneRequest) (out Pruned, err error) {
 	all := s.tasks()
 	i := slices.IndexFunc(all, func(t task) bool { return t.name == r.Name && t.name != clusterName && t.dir() != "" })
@@ -52,7 +53,7 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r PruneRequest) (
 	}
 	t := all[i]
 	defer func() { err = Explain(err, "cannot prune the backups of %s", t.name) }()
-	ctx, leave, err := s.enter(ctx, t)
+	ctx, leave, err := s.awaitTurn(ctx, t)
 	if err != nil {
 		return out, err
 	}
@@ -67,16 +68,19 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r PruneRequest) (
 		return out, err
 	}
 	defer st.Close()
+
 	var deleted []string
 	if r.Deleted {
-		if deleted, err = s.ofDeleted(ctx, st, t, all); err != nil {
+		if deleted, err = s.objectsOfDeleted(ctx, st, t, all); err != nil {
 			return out, err
 		}
 	}
-	if err := st.Delete(ctx, (&Series{Dir: t.dir()}).state(keepName)); err != nil {
+
+	// Without the record of the earlier retention, the present one applies to all backups.
+	if err := st.Delete(ctx, (&Series{Dir: t.dir()}).statePath(keepName)); err != nil {
 		return out, err
 	}
-	series, l, err := s.series(ctx, st, t)
+	series, l, err := s.listSeries(ctx, st, t)
 	if err != nil {
 		return out, err
 	}
@@ -84,11 +88,12 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r PruneRequest) (
 	if t.protected() {
 		old, err = s.Disks.Expired(ctx, st, series, l, s.h.Now(), r.Deleted)
 	} else {
-		old, err = st.expiredOf(ctx, series, parse(l.Complete), s.h.Now(), t.every())
+		old, err = st.expiredOf(ctx, series, parseArchives(l.Complete), s.h.Now(), t.every())
 	}
 	if err != nil {
 		return out, err
 	}
+
 	seen := map[string]bool{}
 	old = slices.DeleteFunc(append(deleted, old...), func(name string) (repeated bool) {
 		name = path.Join(st.root, name)
@@ -99,8 +104,9 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r PruneRequest) (
 	return Pruned{Deleted: len(old)}, st.Delete(ctx, old...)
 }
 
-// ofDeleted returns the objects of the earlier volumes with the name of t, except those of a disk that is still needed.
-func (s *Service) ofDeleted(ctx context.Context, st *Store, t task, all []task) (names []string, _ error) {
+// objectsOfDeleted returns the objects of the earlier volumes with the name of t, except those of a disk that is still
+// needed.
+func (s *Service) objectsOfDeleted(ctx context.Context, st *Store, t task, all []task) (names []string, _ error) {
 	c, err := s.catalog(ctx, st, t.data)
 	if err != nil {
 		return nil, err
@@ -133,8 +139,8 @@ func (c catalog) mayDelete(sp Span, scheduled []task) bool {
 	return !stillBackedUp && !hasPresentVolume
 }
 
-// series lists the backups of a task, and announces a shortened retention.
-func (s *Service) series(ctx context.Context, st *Store, t task) (*Series, Listing, error) {
+// listSeries lists the backups of a task, and announces a shortened retention.
+func (s *Service) listSeries(ctx context.Context, st *Store, t task) (*Series, Listing, error) {
 	r, l, err := st.Series(ctx, t.dir(), t.keep())
 	if r.shortened {
 		s.h.Event(workload.Event{

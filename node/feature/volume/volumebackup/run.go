@@ -34,8 +34,8 @@ const (
 	metaChanged = "changed"
 )
 
-// garbage is the GC target percentage during a backup, whose stream would otherwise fill the heap with spent buffers.
-const garbage = 20
+// gcPercent is the GC target percentage during a backup, whose stream would otherwise fill the heap with spent buffers.
+const gcPercent = 20
 
 // measureTimeout limits the listing of a volume's files, during which all other backups wait.
 const measureTimeout = 30 * time.Minute
@@ -68,46 +68,50 @@ func (t task) dir() string {
 	return Dir(t.data.App, t.data.Name)
 }
 
-// attempt makes archives of a group, unless all are unchanged and force is not set. It then deletes the expired ones.
-func (s *Service) attempt(ctx context.Context, group []task, force bool) error {
-	defer debug.SetGCPercent(debug.SetGCPercent(garbage))
+// attemptArchives makes archives of a group, unless all are unchanged and force is not set. It then deletes the expired
+// ones.
+func (s *Service) attemptArchives(ctx context.Context, group []task, force bool) error {
+	defer debug.SetGCPercent(debug.SetGCPercent(gcPercent))
 	st, err := s.Open(ctx, group[0].To)
 	if err != nil {
 		return err
 	}
 	defer st.Close()
+
 	var uploads []*upload
 	changed := force
 	for _, t := range group {
-		series, l, err := s.series(ctx, st, t)
+		series, l, err := s.listSeries(ctx, st, t)
 		if err != nil {
 			return err
 		}
-		u := &upload{task: t, series: series, list: parse(l.Complete), partial: parse(l.Partial)}
-		s.update(t, func(st *state) { u.next = st.Archive.Number + 1 })
+		u := &upload{task: t, series: series, list: parseArchives(l.Complete), partial: parseArchives(l.Partial)}
+		s.withState(t, func(st *state) { u.next = st.Archive.Number + 1 })
 		if len(u.list) > 0 {
 			u.next = max(u.next, u.list[len(u.list)-1].Number+1)
 		}
 		if t.name != clusterName {
-			if u.spans, err = st.split(ctx, series.Dir, u.list); err != nil {
+			if u.spans, err = st.splitIntoSpans(ctx, series.Dir, u.list); err != nil {
 				return err
 			}
 		}
-		if err := s.examine(ctx, u); err != nil {
+		if err := s.describeData(ctx, u); err != nil {
 			return err
 		}
 		uploads = append(uploads, u)
 		changed = changed || !u.unchanged(ctx, st, s.h.Now())
 	}
+
 	if changed {
-		if err := s.replace(ctx, st, uploads); err != nil {
+		if err := s.uploadAndVerify(ctx, st, uploads); err != nil {
 			return err
 		}
 	}
+
 	for _, u := range uploads {
 		now := s.h.Now()
 		newest := u.list[len(u.list)-1]
-		s.update(u.task, func(st *state) {
+		s.withState(u.task, func(st *state) {
 			st.Archive = newest
 			st.Changed = u.meta[metaChanged] != ""
 		})
@@ -125,13 +129,14 @@ func (s *Service) attempt(ctx context.Context, group []task, force bool) error {
 	return err
 }
 
-// examine finds the data, and sets u.meta from its current state.
-func (s *Service) examine(ctx context.Context, u *upload) error {
+// describeData finds the data, and sets u.meta from its current state.
+func (s *Service) describeData(ctx context.Context, u *upload) error {
 	if u.name == clusterName {
 		revision, err := s.h.Store.Revision(ctx)
 		u.meta = map[string]string{metaVersion: strconv.FormatInt(revision, 10)}
 		return err
 	}
+
 	v, err := s.places.Find(u.name)
 	if err != nil {
 		return err
@@ -149,9 +154,10 @@ func (s *Service) examine(ctx context.Context, u *upload) error {
 		return api.Conflictf("node %s does not have its files", node.Name).
 			WithHint("mount their disk, or run `piccolo volume restore`")
 	}
+
 	if _, located := s.places.Location(u.data.Key); !located && u.data.Path != "" {
 		// Otherwise the service could fail over to an empty directory, which would then become the newest backup.
-		err = s.locate(ctx, u.data, node.ID)
+		err = s.recordLocation(ctx, u.data, node.ID)
 	}
 	u.meta = map[string]string{
 		metaVersion: fmt.Sprint(usage.Fingerprint, " stop=", u.Stop), MetaChecked: "true",
@@ -160,7 +166,7 @@ func (s *Service) examine(ctx context.Context, u *upload) error {
 		metaInodes: strconv.FormatInt(usage.Needs().Files, 10),
 	}
 	u.fingerprint = usage.Fingerprint
-	identify(u.meta, u.spans, usage.Created, u.next)
+	addIdentity(u.meta, u.spans, usage.Created, u.next)
 	return err
 }
 
@@ -172,8 +178,8 @@ func (u *upload) measure(ctx context.Context) (transfer.Usage, error) {
 	return u.node.Stat(ctx, u.place)
 }
 
-// locate ties the services of a bind mount to the node that has its files, as a named volume does.
-func (s *Service) locate(ctx context.Context, d workload.Data, node string) error {
+// recordLocation ties the services of a bind mount to the node that has its files, as a named volume does.
+func (s *Service) recordLocation(ctx context.Context, d workload.Data, node string) error {
 	lock, err := s.places.Lock(ctx, d.Key)
 	if err != nil {
 		return err
@@ -184,7 +190,7 @@ func (s *Service) locate(ctx context.Context, d workload.Data, node string) erro
 	}
 	for _, t := range s.tasks() {
 		if t.name == clusterName { // a restored cluster needs the location too
-			s.update(t, func(st *state) { st.dueBy(t, time.Now()) })
+			s.withState(t, func(st *state) { st.dueBy(t, time.Now()) })
 		}
 	}
 	return lock.Set(node, d)
@@ -204,13 +210,13 @@ func (u *upload) unchanged(ctx context.Context, st *Store, now time.Time) bool {
 	return err == nil && m.Bytes == newest.Bytes && m.Recipient == st.recipient && maps.Equal(m.Meta, u.meta)
 }
 
-// replace uploads new archives and reads them back. If one fails it removes all, so that the newest archives of a
-// group always match.
-func (s *Service) replace(ctx context.Context, st *Store, uploads []*upload) error {
-	err := s.send(ctx, st, uploads)
+// uploadAndVerify uploads new archives and reads them back. If one fails it removes all, so that the newest archives of
+// a group always match.
+func (s *Service) uploadAndVerify(ctx context.Context, st *Store, uploads []*upload) error {
+	err := s.uploadArchives(ctx, st, uploads)
 	for _, u := range uploads {
 		if err == nil {
-			op.Report(ctx, op.Progress{Text: "verifying the backup of " + u.what()})
+			op.Report(ctx, op.Progress{Text: "verifying the backup of " + u.label()})
 			err = Explain(st.Verify(ctx, u.made.Name), "the target did not return what it had accepted")
 		}
 	}
@@ -224,8 +230,8 @@ func (s *Service) replace(ctx context.Context, st *Store, uploads []*upload) err
 	return err
 }
 
-// send uploads the archives, with their services stopped if the policy asks for that.
-func (s *Service) send(ctx context.Context, st *Store, uploads []*upload) (err error) {
+// uploadArchives uploads the archives, with their services stopped if the policy asks for that.
+func (s *Service) uploadArchives(ctx context.Context, st *Store, uploads []*upload) (err error) {
 	for _, u := range uploads {
 		if u.into, err = u.series.Place(); err == nil {
 			err = u.series.Begin(ctx, st)
@@ -234,6 +240,7 @@ func (s *Service) send(ctx context.Context, st *Store, uploads []*upload) (err e
 			return err
 		}
 	}
+
 	if uploads[0].Stop {
 		var data []workload.Data
 		for _, u := range uploads {
@@ -246,11 +253,12 @@ func (s *Service) send(ctx context.Context, st *Store, uploads []*upload) (err e
 		defer hold.Release()
 		ctx = hold.Context()
 		for _, u := range uploads {
-			if err := s.examine(ctx, u); err != nil { // stopping has changed the data
+			if err := s.describeData(ctx, u); err != nil { // stopping has changed the data
 				return err
 			}
 		}
 	}
+
 	now := s.h.Now().UTC().Truncate(time.Second)
 	for _, u := range uploads {
 		u.made = Archive{Number: u.next, Time: now}
@@ -280,8 +288,10 @@ func (s *Service) putCluster(ctx context.Context, st *Store, u *upload) (Manifes
 	})
 }
 
+// putVolume streams a volume from its node, and compresses, checks, encrypts and uploads it. The manifest comes last,
+// so an interrupted upload never counts as a backup.
 func (s *Service) putVolume(ctx context.Context, st *Store, u *upload) (Manifest, error) {
-	size, _ := strconv.ParseInt(u.meta[metaSize], 10, 64) // from examine
+	size, _ := strconv.ParseInt(u.meta[metaSize], 10, 64) // from describeData
 	u.made.Name = nameOf(u.into, u.made.Number, u.made.Time, volumeSuffix)
 	check := func(r io.Reader) error { _, _, err := transfer.Check(r); return err }
 	m, err := st.upload(ctx, u.made.Name, u.meta, st.sealed(Checked(func(w io.Writer) error {

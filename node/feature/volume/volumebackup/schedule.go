@@ -73,6 +73,8 @@ func (s *Service) tasks() (list []task) {
 			}
 		}
 	}
+
+	// Volumes on one disk share an upload, so the most demanding policy applies to all of them.
 	for i := range list {
 		for _, o := range list {
 			if t := &list[i]; t.sharesDisk(o) {
@@ -81,6 +83,7 @@ func (s *Service) tasks() (list []task) {
 			}
 		}
 	}
+
 	for _, r := range targets {
 		policy := workload.BackupPolicy{
 			To:    r.Name,
@@ -117,14 +120,14 @@ func (t task) group(all []task) (group []task) {
 			candidates = append(candidates, o.data)
 		}
 	}
-	for _, d := range related(t.data, candidates) {
+	for _, d := range sharingServices(t.data, candidates) {
 		group = append(group, taskOf(d))
 	}
 	return group
 }
 
-// related returns d, followed by the data in all that shares a service with it, directly or through other data.
-func related(d workload.Data, all []workload.Data) []workload.Data {
+// sharingServices returns d, followed by the data in all that shares a service with it, directly or through other data.
+func sharingServices(d workload.Data, all []workload.Data) []workload.Data {
 	found := []workload.Data{d}
 	for i := 0; i < len(found); i++ {
 		for _, o := range all {
@@ -168,8 +171,9 @@ type state struct {
 	upload func(context.Context, Job) error
 }
 
-// update calls change with the state of a task.
-func (s *Service) update(t task, change func(*state)) {
+// withState calls change with the state of a task, while holding s.mu. The state starts over if the task's target or
+// disk has changed.
+func (s *Service) withState(t task, change func(*state)) {
 	r, _ := s.targets.Get(t.To)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -189,7 +193,8 @@ func (s *Service) update(t task, change func(*state)) {
 	change(st)
 }
 
-// observe notes the task's current outline, which is empty if its data is on no reachable node.
+// observe records the task's current outline, which is empty if its data is on no reachable node. A new outline
+// shortens the backoff, and brings the cluster's backup forward.
 func (st *state) observe(t task, outline string, now time.Time) {
 	if outline != st.outline && outline != "" {
 		st.since = now
@@ -213,8 +218,8 @@ func (st *state) dueBy(t task, at time.Time) {
 	}
 }
 
-// wait returns the time until the task should be attempted. The task is due if the result is not positive.
-func (st *state) wait(t task, now time.Time) time.Duration {
+// untilDue returns the time until the task should be attempted. The task is due if the result is not positive.
+func (st *state) untilDue(t task, now time.Time) time.Duration {
 	var wait time.Duration
 	switch {
 	case st.failures > 0:
@@ -260,6 +265,8 @@ func (st *state) late(t task, now time.Time) bool {
 // step attempts the task that has been due for the longest time, and returns the delay until the next step.
 func (s *Service) step(ctx context.Context, l *lane) (again time.Duration) {
 	all := slices.DeleteFunc(s.tasks(), func(t task) bool { return s.laneOf(t) != l })
+
+	// Forget the tasks that are gone, and all of them in a new term, because another leader may have made backups.
 	s.mu.Lock()
 	for key := range l.states {
 		newTerm := l.term != nil && l.term != ctx
@@ -269,6 +276,7 @@ func (s *Service) step(ctx context.Context, l *lane) (again time.Duration) {
 	}
 	l.term = ctx
 	s.mu.Unlock()
+
 	var due *task
 	var overdue time.Duration
 	var listed bool
@@ -277,14 +285,14 @@ func (s *Service) step(ctx context.Context, l *lane) (again time.Duration) {
 			continue
 		}
 		outline := s.outline(t)
-		s.update(t, func(st *state) {
+		s.withState(t, func(st *state) {
 			now := time.Now()
 			appeared := st.outline == "" && outline != ""
 			if appeared && st.Archive.Name != "" && st.Error == "" {
 				st.listed = false // the data that has returned may be another volume of this name
 			}
 			st.observe(t, outline, now)
-			if wait := st.wait(t, now); wait > 0 {
+			if wait := st.untilDue(t, now); wait > 0 {
 				again = loop.Earlier(again, wait)
 			} else if due == nil || -wait > overdue {
 				due = &t
@@ -293,13 +301,14 @@ func (s *Service) step(ctx context.Context, l *lane) (again time.Duration) {
 			}
 		})
 	}
+
 	switch {
 	case due == nil:
 		return again
 	case listed:
 		_ = s.run(ctx, due.group(all), false) // recorded in the state
 	default:
-		s.inspect(ctx, *due)
+		s.loadSchedule(ctx, *due)
 	}
 	return time.Millisecond
 }
@@ -330,31 +339,33 @@ func (s *Service) outline(t task) string {
 	return strings.Join(parts, " ")
 }
 
-// inspect learns from the target when a task is due. It is due now if the clock has gone back or stood still since the
-// newest archive, as it does on a board that starts in 1970.
-func (s *Service) inspect(ctx context.Context, t task) {
-	ctx, leave, err := s.enter(ctx, t)
+// loadSchedule learns from the target when a task is due. It is due now if the clock has gone back or stood still since
+// the newest archive, as it does on a board that starts in 1970.
+func (s *Service) loadSchedule(ctx context.Context, t task) {
+	ctx, leave, err := s.awaitTurn(ctx, t)
 	if err != nil {
 		return
 	}
 	defer leave()
+
 	st, err := s.Open(ctx, t.To)
 	var series *Series
 	var l Listing
 	var meta map[string]string
 	if err == nil {
-		series, l, err = s.series(ctx, st, t)
-		if list := parse(l.Complete); err == nil && len(list) > 0 && t.name != clusterName {
+		series, l, err = s.listSeries(ctx, st, t)
+		if list := parseArchives(l.Complete); err == nil && len(list) > 0 && t.name != clusterName {
 			meta, err = st.Meta(ctx, list[len(list)-1].Name)
 		}
 		st.Close()
 	}
 	if err != nil {
-		s.record(t, err, true)
+		s.recordOutcome(t, err, true)
 		return
 	}
+
 	deleted := s.recreatedSince(ctx, t.data, meta)
-	s.update(t, func(st *state) {
+	s.withState(t, func(st *state) {
 		if st.listed { // by a manual backup
 			return
 		}
@@ -364,7 +375,7 @@ func (s *Service) inspect(ctx context.Context, t task) {
 		st.unavailable = time.Time{}
 		if t.protected() {
 			st.Last = s.Disks.Uploaded(l)
-		} else if list := parse(l.Complete); len(list) > 0 {
+		} else if list := parseArchives(l.Complete); len(list) > 0 {
 			st.Archive = list[len(list)-1]
 			st.Last = st.Archive.Time
 			st.Changed = meta[metaChanged] != ""
@@ -376,7 +387,7 @@ func (s *Service) inspect(ctx context.Context, t task) {
 		}
 		age := s.h.Now().Sub(st.Last)
 		if series.unfinished {
-			st.distrust(errInterrupted)
+			st.markUnusable(errInterrupted)
 		} else if age > time.Second {
 			st.current = time.Now().Add(-min(age, t.every()))
 		}
@@ -391,34 +402,34 @@ func (s *Service) inspect(ctx context.Context, t task) {
 	s.h.Changed()
 }
 
-// ReadFailed takes note of an error in reading the newest backup of d. If the backup is damaged, it is no longer
+// ReadFailed records an error in reading the newest backup of d. If the backup is damaged, it is no longer
 // reported as ok, and the next one replaces it even if the data is unchanged.
 func (s *Service) ReadFailed(d workload.Data, err error) {
 	for _, t := range s.tasks() {
 		if t.is(taskOf(d)) && errors.Is(err, ErrDamaged) {
 			e := api.Conflictf("%s", api.Classify(err).Message).WithHint("run `piccolo backup now %s`", t.name)
-			s.update(t, func(st *state) { st.distrust(e) })
+			s.withState(t, func(st *state) { st.markUnusable(e) })
 			s.h.Changed()
 		}
 	}
 }
 
-// distrust reports why the newest backup is unusable, and makes the next attempt upload even unchanged data.
-func (st *state) distrust(e *api.Error) {
+// markUnusable reports why the newest backup is unusable, and makes the next attempt upload even unchanged data.
+func (st *state) markUnusable(e *api.Error) {
 	st.repeat = true
-	st.report(e)
+	st.setError(e)
 }
 
-func (st *state) report(e *api.Error) {
+func (st *state) setError(e *api.Error) {
 	st.Error = fmt.Sprintf("%.500s", api.Words(e.Message))
 	st.hint = e.Hint
 	st.interrupted = e == errInterrupted
 }
 
-// record notes the outcome of an attempt. An interruption does not count as a failure until attachTimeout has passed.
-// With mayWait, the same holds for an unavailable node.
-func (s *Service) record(t task, err error, mayWait bool) {
-	s.update(t, func(st *state) {
+// recordOutcome stores the outcome of an attempt. An interruption does not count as a failure until attachTimeout has
+// passed. With mayWait, the same holds for an unavailable node.
+func (s *Service) recordOutcome(t task, err error, mayWait bool) {
+	s.withState(t, func(st *state) {
 		if err != nil {
 			st.fail(err, mayWait, time.Now())
 			return
@@ -434,6 +445,7 @@ func (s *Service) record(t task, err error, mayWait bool) {
 	s.h.Changed()
 }
 
+// fail counts a failed attempt, or only postpones the task if the cause should pass: see Service.recordOutcome.
 func (st *state) fail(err error, mayWait bool, now time.Time) {
 	e := api.Classify(err)
 	awaitsNode := mayWait && e.Kind == api.KindUnavailable
@@ -448,13 +460,13 @@ func (st *state) fail(err error, mayWait bool, now time.Time) {
 	}
 	st.failures++
 	st.failed = now
-	st.report(e)
+	st.setError(e)
 }
 
 func (s *Service) statuses(tasks []task) []Status {
 	out := []Status{}
 	for _, t := range tasks {
-		s.update(t, func(st *state) {
+		s.withState(t, func(st *state) {
 			st.Late = st.late(t, time.Now())
 			out = append(out, st.Status)
 		})
@@ -467,10 +479,10 @@ func (s *Service) alerts() (out []workload.Alert) {
 		raise := func(kind string, severity workload.Severity, text, hint string) {
 			out = append(out, workload.Alert{
 				ID: t.name + "/" + t.To, Kind: kind, App: t.data.App, Severity: severity,
-				Message: fmt.Sprintf("the backup of %s to %s %s", t.what(), t.To, text), Hint: hint,
+				Message: fmt.Sprintf("the backup of %s to %s %s", t.label(), t.To, text), Hint: hint,
 			})
 		}
-		s.update(t, func(st *state) {
+		s.withState(t, func(st *state) {
 			if st.Error != "" && !st.interrupted {
 				hint := cmp.Or(st.hint, "it is retried automatically")
 				raise(alertFailed, workload.SeverityWarning, "failed: "+st.Error, hint)
@@ -483,7 +495,8 @@ func (s *Service) alerts() (out []workload.Alert) {
 	return out
 }
 
-func (t task) what() string {
+// label names the task's data in messages.
+func (t task) label() string {
 	if t.name == clusterName {
 		return "the cluster"
 	}

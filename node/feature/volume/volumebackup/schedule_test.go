@@ -32,7 +32,7 @@ func TestBackupWaitsForIntervalBackoffAndSettling(t *testing.T) {
 		if c.justAppeared {
 			st.since = now
 		}
-		if got := st.wait(db, now); got != c.want {
+		if got := st.untilDue(db, now); got != c.want {
 			t.Errorf("%s: wait = %s, want %s", name, got, c.want)
 		}
 	}

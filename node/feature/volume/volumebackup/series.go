@@ -63,28 +63,32 @@ func (s *Store) Series(ctx context.Context, dir string, keep time.Duration) (*Se
 	return r, l, err
 }
 
-func (r *Series) state(name string) string { return path.Join(stateDir, r.Dir, name) }
+// statePath returns the name of one of the series' state files on the target.
+func (r *Series) statePath(name string) string { return path.Join(stateDir, r.Dir, name) }
 
+// load reads the series' state from the target, and records a changed retention there. A shorter one applies only to
+// new backups, so that a deploy cannot delete the existing ones.
 func (r *Series) load(ctx context.Context, st *Store, l Listing) error {
-	files, err := st.target.List(ctx, path.Join(st.root, r.state("")))
+	files, err := st.target.List(ctx, path.Join(st.root, r.statePath("")))
 	var m Manifest
 	for _, f := range files {
 		switch path.Base(f.Name) {
 		case unfinishedName:
 			r.unfinished = true
 		case keepName + manifestSuffix:
-			m, err = st.Manifest(ctx, r.state(keepName))
+			m, err = st.Manifest(ctx, r.statePath(keepName))
 		}
 	}
 	r.damaged = errors.Is(err, ErrDamaged)
 	if r.damaged {
-		file := r.state(keepName + manifestSuffix)
+		file := r.statePath(keepName + manifestSuffix)
 		r.Err = api.Conflictf("the backup is stored, but older ones do not expire, because %s is damaged", file).
 			WithHint("run `piccolo backup prune` on the volume to apply its present `keep`")
 		return nil
 	} else if err != nil {
 		return err
 	}
+
 	// The values are signed, so they are valid or absent.
 	before, _ := time.ParseDuration(m.Meta["keep"])
 	r.earlier, _ = time.ParseDuration(m.Meta["earlier"])
@@ -92,6 +96,8 @@ func (r *Series) load(ctx context.Context, st *Store, l Listing) error {
 	if before == r.Keep {
 		return nil
 	}
+
+	// Forget an earlier retention once none of its backups is left.
 	if !slices.ContainsFunc(l.Complete, func(o target.Object) bool { return numberOf(o) <= r.through }) {
 		r.earlier = 0
 		r.through = 0
@@ -102,12 +108,13 @@ func (r *Series) load(ctx context.Context, st *Store, l Listing) error {
 			r.through = max(r.through, numberOf(o))
 		}
 	}
+
 	meta := map[string]string{
 		"keep":    r.Keep.String(),
 		"earlier": r.earlier.String(),
 		"through": strconv.Itoa(r.through),
 	}
-	err = st.putManifest(ctx, Manifest{Name: r.state(keepName), Meta: meta})
+	err = st.putManifest(ctx, Manifest{Name: r.statePath(keepName), Meta: meta})
 	r.Err = Explain(err, "cannot record how long backups are kept")
 	r.shortened = before > r.Keep && r.through > 0 && r.Err == nil
 	return nil
@@ -152,13 +159,13 @@ func (r *Series) Begin(ctx context.Context, st *Store) error {
 	}
 	r.unfinished = true
 	note := strings.NewReader("A backup is running or was interrupted.\n")
-	return st.target.Put(ctx, path.Join(st.root, r.state(unfinishedName)), note)
+	return st.target.Put(ctx, path.Join(st.root, r.statePath(unfinishedName)), note)
 }
 
 // Finish ends a successful attempt. Its error includes Err.
 func (r *Series) Finish(ctx context.Context, st *Store) (err error) {
 	if r.unfinished {
-		err = st.target.Delete(ctx, path.Join(st.root, r.state(unfinishedName)))
+		err = st.target.Delete(ctx, path.Join(st.root, r.statePath(unfinishedName)))
 		r.unfinished = err != nil
 	}
 	return cmp.Or(err, r.Err)

@@ -48,7 +48,7 @@ func TestNewLeaderContinuesASeries(t *testing.T) {
 	expires := func(keep, after time.Duration, want int) *Series {
 		t.Helper()
 		r, l, err := st.Series(ctx, dir, keep)
-		if got := r.expired(parse(l.Complete), time.Now().Add(after), year); len(got) != want || err != nil {
+		if got := r.expired(parseArchives(l.Complete), time.Now().Add(after), year); len(got) != want || err != nil {
 			t.Errorf("expired %v, want %d: %v", got, want, err)
 		}
 		return r
@@ -77,8 +77,8 @@ func TestNewLeaderContinuesASeries(t *testing.T) {
 	if slices.ContainsFunc(s.alerts(), func(a workload.Alert) bool { return a.Kind == alertFailed && a.App == "shop" }) {
 		t.Error("a change of the leader has raised an alert")
 	}
-	s.update(s.tasks()[0], func(st *state) {
-		if wait := st.wait(u.task, time.Now()); wait > 0 || !st.repeat {
+	s.withState(s.tasks()[0], func(st *state) {
+		if wait := st.untilDue(u.task, time.Now()); wait > 0 || !st.repeat {
 			t.Errorf("wait = %s, repeat = %t, want an immediate repeat", wait, st.repeat)
 		}
 	})
@@ -116,7 +116,7 @@ func TestStartingNodeIsNoFailure(t *testing.T) {
 	st, now, away := &state{}, time.Now(), Explain(topology.ErrNotConnected, "cannot open the target")
 	db := taskOf(workload.Data{})
 	st.fail(away, true, now)
-	if st.Error != "" || st.wait(db, now) != retryDelay {
+	if st.Error != "" || st.untilDue(db, now) != retryDelay {
 		t.Errorf("state after the first attempt = %+v, want a retry and no error", st)
 	}
 	if st.fail(away, true, now.Add(attachTimeout)); st.Error == "" {

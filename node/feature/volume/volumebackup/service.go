@@ -52,7 +52,7 @@ func Serve(h *feature.Host, places *place.Service, disks ...records.Input) *Serv
 	op.HandleAction(h.Router, RemoveTarget, s.removeTarget)
 	op.Handle(h.Router, ListStatus, s.listStatus)
 	op.Handle(h.Router, ListArchives, s.listArchives)
-	op.Handle(h.Router, Now, s.now)
+	op.Handle(h.Router, Now, s.backUpNow)
 	op.Handle(h.Router, Prune, s.prune)
 	triggers := map[*lane]master.Change{
 		s.plain:     master.NodesChanged | master.ReportsChanged | master.PlansChanged,
@@ -217,7 +217,7 @@ func (s *Service) listArchives(ctx context.Context, _ auth.Principal, r Archives
 	return c.archives(), cmp.Or(err, c.incomplete)
 }
 
-func (s *Service) now(ctx context.Context, _ auth.Principal, r Selection) ([]Status, error) {
+func (s *Service) backUpNow(ctx context.Context, _ auth.Principal, r Selection) ([]Status, error) {
 	all := s.tasks()
 	if len(all) == 0 {
 		return nil, api.NotFoundf("the cluster has no backup target").

@@ -102,7 +102,7 @@ func TestTargetsAreCheckedAndReceiveBackups(t *testing.T) {
 		})
 	}
 	c.Must(os.Rename(filepath.Join(dir, key.ClusterID), filepath.Join(dir, "unmounted")))
-	s.update(s.tasks()[0], func(st *state) { st.current = st.current.Add(-3 * clusterEvery) })
+	s.withState(s.tasks()[0], func(st *state) { st.current = st.current.Add(-3 * clusterEvery) })
 	_, err = Now.Call(ctx, admin, Selection{})
 	c.WantError(err, api.KindConflict, "not mounted")
 	alerts(alertFailed, alertStale)

@@ -64,6 +64,7 @@ func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Sourc
 			src.Close()
 		}
 	}()
+
 	c, err := s.catalog(ctx, src.Store, d)
 	if err != nil {
 		return nil, err
@@ -80,11 +81,12 @@ func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Sourc
 	src.Disk = sp.Disk
 	// A restore replaces the files of the present volume, which keeps its identity.
 	src.Options = transfer.Options{SkipDevices: true, Created: c.created}
+
 	if w.At.IsZero() && !w.Deleted {
-		if err := s.withheld(t, src); err != nil {
+		if err := s.checkNewestPresent(t, src); err != nil {
 			return nil, err
 		}
-		err := c.ambiguous(t.name)
+		err := c.checkNotRecreated(t.name)
 		if err != nil && !w.Newest {
 			return nil, err
 		}
@@ -93,6 +95,7 @@ func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Sourc
 	if src.Disk != "" {
 		return src, nil
 	}
+
 	m, err := src.Store.Manifest(ctx, src.Name)
 	if err != nil {
 		return nil, suggestOlder(err)
@@ -107,20 +110,21 @@ func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Sourc
 	return src, nil
 }
 
-// withheld returns an error if the leader has made a newer archive than src, which the target claims to be the newest.
-func (s *Service) withheld(t task, src *Source) error {
+// checkNewestPresent returns an error if the leader has made a newer archive than src, which the target claims to be
+// the newest.
+func (s *Service) checkNewestPresent(t task, src *Source) error {
 	if t.protected() || src.Store.oldCA != nil {
 		return nil
 	}
 	var newest Archive
-	s.update(t, func(st *state) { newest = st.Archive })
+	s.withState(t, func(st *state) { newest = st.Archive })
 	madeNewer := newest.Number > src.Number
 	if src.Disk != "" { // a disk's objects are numbered separately
 		madeNewer = newest.Name != "" && newest.Time.After(src.Time)
 	}
 	if madeNewer {
-		return api.Conflictf("the target no longer has the newest backup, of %s", stamp(newest.Time)).
-			WithHint("use --at %s to restore the one before it", stamp(src.Time))
+		return api.Conflictf("the target no longer has the newest backup, of %s", formatTime(newest.Time)).
+			WithHint("use --at %s to restore the one before it", formatTime(src.Time))
 	}
 	return nil
 }

@@ -38,9 +38,9 @@ type Span struct {
 
 func (sp Span) last() Archive { return sp.Archives[len(sp.Archives)-1] }
 
-// of reports whether the span is of the volume with the given identity. Without an identity of its own, it belongs to
-// a volume that already had the name at its last upload.
-func (sp Span) of(created int64) bool {
+// belongsTo reports whether the span is of the volume with the given identity. Without an identity of its own, it
+// belongs to a volume that already had the name at its last upload.
+func (sp Span) belongsTo(created int64) bool {
 	if created == 0 {
 		return false
 	}
@@ -50,10 +50,11 @@ func (sp Span) of(created int64) bool {
 	return time.Unix(0, created).Before(sp.End.Add(time.Second))
 }
 
-// split divides the archives of a plain volume into spans. It reads one manifest per span, and all that have no
-// identity.
-func (s *Store) split(ctx context.Context, dir string, list []Archive) (spans []Span, _ error) {
-	add := func(sp Span, first int) {
+// splitIntoSpans divides the archives of a plain volume into spans. It reads one manifest per span, and all that have
+// no identity.
+func (s *Store) splitIntoSpans(ctx context.Context, dir string, list []Archive) (spans []Span, _ error) {
+	// cutOff turns the archives from first on into a span, and removes them from list.
+	cutOff := func(sp Span, first int) {
 		sp.Dir = dir
 		sp.Archives = list[first:]
 		list = list[:first]
@@ -65,6 +66,9 @@ func (s *Store) split(ctx context.Context, dir string, list []Archive) (spans []
 		}
 		spans = slices.Insert(spans, 0, sp)
 	}
+
+	// Go from the newest archive to the oldest. A manifest names the first archive of its span, and the archives
+	// without an identity form spans of their own.
 	for i := len(list) - 1; i >= 0; i-- {
 		meta, err := s.Meta(ctx, list[i].Name)
 		if err != nil {
@@ -76,23 +80,23 @@ func (s *Store) split(ctx context.Context, dir string, list []Archive) (spans []
 		}
 		sp.created, _ = strconv.ParseInt(meta[metaCreated], 10, 64)
 		if i+1 < len(list) {
-			add(Span{}, i+1)
+			cutOff(Span{}, i+1)
 		}
 		for i > 0 && list[i-1].Number >= sp.since {
 			i--
 		}
-		add(sp, i)
+		cutOff(sp, i)
 	}
 	if len(list) > 0 {
-		add(Span{}, 0)
+		cutOff(Span{}, 0)
 	}
 	return spans, nil
 }
 
-// identify adds a volume's identity to the metadata of its next archive, which has the number next. A node that does
+// addIdentity adds a volume's identity to the metadata of its next archive, which has the number next. A node that does
 // not know the identity continues the last span.
-func identify(meta map[string]string, spans []Span, created int64, next int) {
-	if n := len(spans); n > 0 && (created == 0 || spans[n-1].of(created)) {
+func addIdentity(meta map[string]string, spans []Span, created int64, next int) {
+	if n := len(spans); n > 0 && (created == 0 || spans[n-1].belongsTo(created)) {
 		last := spans[n-1]
 		created = cmp.Or(created, last.created)
 		next = cmp.Or(last.since, last.Archives[0].Number)
@@ -113,12 +117,12 @@ func (s *Store) expiredOf(
 	if len(old) == 0 || r.Dir == clusterDir {
 		return old, nil
 	}
-	spans, err := s.split(ctx, r.Dir, list)
+	spans, err := s.splitIntoSpans(ctx, r.Dir, list)
 	if err != nil {
 		return nil, err
 	}
 	for i, sp := range spans {
-		sameVolume := func(later Span) bool { return later.of(sp.created) && later.created != 0 }
+		sameVolume := func(later Span) bool { return later.belongsTo(sp.created) && later.created != 0 }
 		if !slices.ContainsFunc(spans[i+1:], sameVolume) {
 			old = slices.DeleteFunc(old, func(name string) bool { return name == sp.last().Name })
 		}
@@ -133,7 +137,7 @@ func (s *Service) spans(ctx context.Context, st *Store, d workload.Data) ([]Span
 	if err != nil {
 		return nil, err
 	}
-	plain, err := st.split(ctx, dir, list)
+	plain, err := st.splitIntoSpans(ctx, dir, list)
 	if err != nil {
 		return nil, err
 	}
@@ -165,7 +169,7 @@ type catalog struct {
 
 // catalog finds the backups of d in st and, unless that is itself from earlier keys, in the directories of those.
 func (s *Service) catalog(ctx context.Context, st *Store, d workload.Data) (c catalog, _ error) {
-	former, err := s.former(ctx, st)
+	former, err := s.formerStores(ctx, st)
 	if err != nil {
 		return c, err
 	}
@@ -185,19 +189,19 @@ func (s *Service) catalog(ctx context.Context, st *Store, d workload.Data) (c ca
 	c.spans = append(c.spans, spans...)
 	if d.Protection.Copies != nil {
 		c.created = s.Disks.Created(d)
-	} else if c.created = s.created(ctx, d); c.created == 0 && len(spans) > 0 { // its data is missing
+	} else if c.created = s.identityOf(ctx, d); c.created == 0 && len(spans) > 0 { // its data is missing
 		newest := &c.spans[len(c.spans)-1]
 		newest.Present = true
 		c.created = cmp.Or(newest.created, newest.End.UnixNano())
 	}
 	for i, sp := range c.spans {
-		c.spans[i].Present = sp.Present || sp.of(c.created)
+		c.spans[i].Present = sp.Present || sp.belongsTo(c.created)
 	}
 	return c, nil
 }
 
-// created returns the identity of a plain volume, or 0 if no node reports it.
-func (s *Service) created(ctx context.Context, d workload.Data) int64 {
+// identityOf returns the identity of a plain volume, or 0 if no node reports it.
+func (s *Service) identityOf(ctx context.Context, d workload.Data) int64 {
 	v, err := s.places.Find(d.App + "/" + d.Name)
 	if err != nil {
 		return 0
@@ -218,7 +222,7 @@ func (s *Service) recreatedSince(ctx context.Context, d workload.Data, meta map[
 	if archived == 0 {
 		return false
 	}
-	present := s.created(ctx, d)
+	present := s.identityOf(ctx, d)
 	return present != 0 && present != archived
 }
 
@@ -242,33 +246,34 @@ func (c catalog) archives() []Archive {
 func (c catalog) choose(w Wanted, what string) (Span, Archive, error) {
 	var found Span
 	var archive Archive
-	var best time.Time
+	var bestTime time.Time
 	var all []Archive
 	for _, sp := range c.spans {
 		if w.Deleted && sp.Present {
 			continue
 		}
 		all = append(all, sp.Archives...)
-		a, err := choose(sp.Archives, w.At, what)
-		state := a.Time
+		a, err := chooseArchive(sp.Archives, w.At, what)
+		stateTime := a.Time
 		if sp.Disk != "" && !sp.Start.After(w.At) { // a disk also has the states between its archives
 			a = sp.last()
-			state = a.Time
-			if state.After(w.At) {
-				state = w.At
+			stateTime = a.Time
+			if stateTime.After(w.At) {
+				stateTime = w.At
 			}
 		} else if err != nil {
 			continue
 		}
-		newest := w.At.IsZero() || !state.Before(best)
+		newest := w.At.IsZero() || !stateTime.Before(bestTime)
 		// Anyone with the old keys can forge a backup, so it never hides one that has the present keys.
 		moreTrusted := found.oldKeys != "" && sp.oldKeys == ""
 		if newest || moreTrusted {
 			found = sp
 			archive = a
-			best = state
+			bestTime = stateTime
 		}
 	}
+
 	switch {
 	case found.oldKeys != "":
 		return found, archive, api.NotFoundf("the target has such a backup of %s "+
@@ -280,18 +285,18 @@ func (c catalog) choose(w Wanted, what string) (Span, Archive, error) {
 		return found, archive, api.NotFoundf("the target has no backup of a deleted volume %s", what).
 			WithHint("omit --deleted")
 	}
-	_, err := choose(all, w.At, what)
+	_, err := chooseArchive(all, w.At, what)
 	return found, archive, err
 }
 
-// ambiguous returns an error if the newest backups are the first ones of a volume that was created again. They are then
-// likely to be empty.
-func (c catalog) ambiguous(what string) error {
+// checkNotRecreated returns an error if the newest backups are the first ones of a volume that was created again. They
+// are then likely to be empty.
+func (c catalog) checkNotRecreated(what string) error {
 	newest := c.spans[len(c.spans)-1]
 	for i, sp := range slices.Backward(c.spans) {
 		sameVolume := sp.Present
 		if !newest.Present {
-			sameVolume = sp.of(newest.created)
+			sameVolume = sp.belongsTo(newest.created)
 		}
 		if i == len(c.spans)-1 || sameVolume {
 			if !sp.Young {
@@ -301,14 +306,14 @@ func (c catalog) ambiguous(what string) error {
 		}
 		flags := "--deleted"
 		if sp.oldKeys != "" {
-			flags = "the earlier recovery key and --trust-old-keys --at " + stamp(sp.last().Time)
+			flags = "the earlier recovery key and --trust-old-keys --at " + formatTime(sp.last().Time)
 		} else if !newest.Present {
-			flags = "--at " + stamp(sp.last().Time)
+			flags = "--at " + formatTime(sp.last().Time)
 		}
 		return api.Conflictf("the volume was created again, "+
-			"and the target also has the deleted one, up to %s", stamp(sp.last().Time)).
+			"and the target also has the deleted one, up to %s", formatTime(sp.last().Time)).
 			WithHint("restore %s with %s for that one, or with --at %s for the new one",
-				what, flags, stamp(newest.last().Time))
+				what, flags, formatTime(newest.last().Time))
 	}
 	return nil
 }

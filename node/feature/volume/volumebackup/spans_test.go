@@ -34,10 +34,10 @@ func TestLastArchiveOfEachVolumeStays(t *testing.T) {
 			if len(list) > 0 {
 				a.Number += list[len(list)-1].Number
 			}
-			spans, err := st.split(ctx, dir, list)
+			spans, err := st.splitIntoSpans(ctx, dir, list)
 			must(t, err)
 			if created >= 0 {
-				identify(meta, spans, created, a.Number)
+				addIdentity(meta, spans, created, a.Number)
 			}
 			a.Name = nameOf(dir, a.Number, now, volumeSuffix)
 			_, err = st.Put(ctx, a.Name, meta, func(io.Writer) error { return nil })
@@ -115,7 +115,7 @@ func TestCatalogChoosesTheWantedBackup(t *testing.T) {
 		all := catalog{spans: c.spans}
 		_, a, err := all.choose(c.Wanted, "shop/db")
 		if err == nil && c.At.IsZero() && !c.Deleted {
-			err = all.ambiguous("shop/db")
+			err = all.checkNotRecreated("shop/db")
 		}
 		got := a.Name
 		if err != nil {

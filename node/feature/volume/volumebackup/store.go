@@ -239,7 +239,7 @@ func (s *Store) Manifest(ctx context.Context, name string) (m Manifest, err erro
 func (s *Store) Meta(ctx context.Context, name string) (map[string]string, error) {
 	m, err := s.Manifest(ctx, name)
 	if err != nil && !errors.Is(err, ErrDamaged) {
-		if _, err := s.marked(ctx, s.root); err != nil {
+		if _, err := s.hasMarker(ctx, s.root); err != nil {
 			return nil, err
 		}
 		m, _ = s.Manifest(ctx, name) // the first failure may have been transient

@@ -161,8 +161,8 @@ func TestScheduleFollowsDataAndDeploys(t *testing.T) {
 	check := func(when string, after time.Duration, outline string, wait time.Duration, late bool) {
 		t.Helper()
 		now = now.Add(after)
-		if st.observe(db, outline, now); st.wait(db, now) != wait || st.late(db, now) != late {
-			t.Errorf("%s: wait %s, late %v; want %s, %v", when, st.wait(db, now), st.late(db, now), wait, late)
+		if st.observe(db, outline, now); st.untilDue(db, now) != wait || st.late(db, now) != late {
+			t.Errorf("%s: wait %s, late %v; want %s, %v", when, st.untilDue(db, now), st.late(db, now), wait, late)
 		}
 	}
 	check("no data yet", 100*time.Hour, "", settle, false)
@@ -202,8 +202,8 @@ func TestParseTime(t *testing.T) {
 		"2026-05-01 03:00": "2026-05-01T01:00:00Z", "2026-05-01T03:00:01": "2026-05-01T01:00:01Z", "2026-05-01T03:00:00Z": "2026-05-01T03:00:00Z",
 		"yesterday": "", "25:00": "",
 	} {
-		if got, err := ParseTime(text, now); (err != nil) != (want == "") || err == nil && stamp(got) != want {
-			t.Errorf("%s: got %s, %v, want %s", text, stamp(got), err, want)
+		if got, err := ParseTime(text, now); (err != nil) != (want == "") || err == nil && formatTime(got) != want {
+			t.Errorf("%s: got %s, %v, want %s", text, formatTime(got), err, want)
 		}
 	}
 }

@@ -128,7 +128,7 @@ func (s *Service) addTarget(ctx context.Context, _ auth.Principal, req TargetReq
 		return Target{}, err
 	}
 	added := r.Target
-	if added.Warning, err = s.prepare(ctx, r); err != nil {
+	if added.Warning, err = s.initTarget(ctx, r); err != nil {
 		return Target{}, err
 	}
 	return added, s.targets.Save(ctx, r.Name, r, nil)
@@ -161,8 +161,8 @@ func PinHostKey(ctx context.Context, c *target.Config, want string) (fingerprint
 	return fingerprint, nil
 }
 
-// prepare checks a new target and writes its marker.
-func (s *Service) prepare(ctx context.Context, r record) (warning string, _ error) {
+// initTarget checks a new target and writes its marker.
+func (s *Service) initTarget(ctx context.Context, r record) (warning string, _ error) {
 	st, err := s.connect(ctx, r)
 	if err == nil {
 		defer st.Close()
@@ -208,7 +208,7 @@ func (s *Service) Open(ctx context.Context, name string) (*Store, error) {
 	st, err := s.connect(ctx, r.Value)
 	if err == nil {
 		var found bool
-		if found, err = st.marked(ctx, st.root); err == nil && !found {
+		if found, err = st.hasMarker(ctx, st.root); err == nil && !found {
 			found, err = s.inheritMarker(ctx, st)
 		}
 		if err == nil && !found {
@@ -222,7 +222,8 @@ func (s *Service) Open(ctx context.Context, name string) (*Store, error) {
 	return st, Explain(err, "cannot open backup target %s", name)
 }
 
-func (s *Store) marked(ctx context.Context, root string) (bool, error) {
+// hasMarker reports whether a cluster's directory on the target has its marker.
+func (s *Store) hasMarker(ctx context.Context, root string) (bool, error) {
 	found, err := s.target.List(ctx, path.Join(root, path.Dir(marker)))
 	return len(found) > 0, err
 }
