@@ -32,7 +32,7 @@ type keys struct {
 // file, shell commands, the console's CSV, or the CLI's JSON or YAML. Of several profiles it takes the given one, or
 // "default". Its errors quote no key.
 func (c *Config) ReadKeys(text, profile string) error {
-	text = strings.Map(plain, text)
+	text = strings.Map(normalizeRune, text)
 	profiles := readProfiles(text)
 	names := slices.Sorted(maps.Keys(profiles))
 	k, found := profiles[cmp.Or(profile, "default")]
@@ -62,8 +62,8 @@ func (c *Config) ReadKeys(text, profile string) error {
 	return nil
 }
 
-// plain undoes what editors and web pages do to spaces, quotes and line ends.
-func plain(r rune) rune {
+// normalizeRune undoes what editors and web pages do to spaces, quotes and line ends.
+func normalizeRune(r rune) rune {
 	switch {
 	case r == '\r':
 		return '\n'

@@ -80,7 +80,8 @@ func (d *download) Read(p []byte) (int, error) {
 		if err == nil {
 			return n, nil
 		}
-		if d.failures++; err == io.EOF || d.failures == maxFailures {
+		d.failures++
+		if err == io.EOF || d.failures == maxFailures {
 			d.err = err
 		} else if next, err := d.open(d.offset); err != nil {
 			d.err = err
@@ -119,7 +120,8 @@ func (r *replay) Read(p []byte) (n int, err error) {
 		return 0, r.err
 	default:
 		n, r.err = r.source.Read(p)
-		r.ring = append(r.ring, p[copy(r.ring[at:], p[:n]):n]...)
+		overwritten := copy(r.ring[at:], p[:n])
+		r.ring = append(r.ring, p[overwritten:n]...) // the ring grows until it has replaySize bytes
 		r.end += int64(n)
 	}
 	r.offset += int64(n)

@@ -215,8 +215,9 @@ func (b *bucket) call(ctx context.Context, method, name string, query url.Values
 	return b.retry(ctx, func() error { return b.callOnce(ctx, method, name, query, body, into) })
 }
 
-// fill reads until part has the given size or r ends. Unlike io.ReadFull, it reports a truncated source as an error.
-func fill(part *bytes.Buffer, r io.Reader, size int) (last bool, err error) {
+// readPart reads until part has the given size or r ends. Unlike io.ReadFull, it reports a truncated source as an
+// error.
+func readPart(part *bytes.Buffer, r io.Reader, size int) (last bool, err error) {
 	part.Reset()
 	n, err := part.ReadFrom(io.LimitReader(r, 64<<10))
 	if n == 64<<10 && err == nil { // small objects need no large buffer
@@ -231,7 +232,7 @@ func (b *bucket) Put(ctx context.Context, name string, r io.Reader) error {
 		return err
 	}
 	var part bytes.Buffer
-	last, err := fill(&part, r, partSize)
+	last, err := readPart(&part, r, partSize)
 	if err == nil && last {
 		err = b.call(ctx, http.MethodPut, name, nil, part.Bytes(), nil)
 	} else if err == nil {
@@ -260,6 +261,7 @@ func (b *bucket) putParts(ctx context.Context, name string, part *bytes.Buffer, 
 			_ = b.call(ctx, http.MethodDelete, name, id, nil, nil)
 		}
 	}()
+
 	type uploaded struct {
 		PartNumber int
 		ETag       string
@@ -278,10 +280,11 @@ func (b *bucket) putParts(ctx context.Context, name string, part *bytes.Buffer, 
 			return err
 		}
 		list.Part = append(list.Part, uploaded{n, fmt.Sprintf("%.128s", header.Get("ETag"))})
-		if _, err := fill(part, r, partSize); err != nil {
+		if _, err := readPart(part, r, partSize); err != nil {
 			return err
 		}
 	}
+
 	body, err := xml.Marshal(list)
 	if err != nil {
 		return err

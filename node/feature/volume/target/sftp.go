@@ -61,7 +61,7 @@ func (s *server) connection() (_ *sftp.Client, err error) {
 	}
 	config, err := sshConfig(s.config, s.url)
 	if err == nil {
-		err = pin(config, s.config.HostKey)
+		err = requireHostKey(config, s.config.HostKey)
 	}
 	if err != nil {
 		return nil, err
@@ -96,8 +96,8 @@ func (s *server) connection() (_ *sftp.Client, err error) {
 	return c, nil
 }
 
-// broken reports whether a connection has failed, and then closes it. The library's errors do not always tell.
-func (s *server) broken(c *sftp.Client) bool {
+// closeIfBroken reports whether a connection has failed, and then closes it. The library's errors do not always tell.
+func (s *server) closeIfBroken(c *sftp.Client) bool {
 	if _, err := c.Stat(s.root); err == nil {
 		return false
 	}
@@ -115,7 +115,7 @@ func (s *server) do(ctx context.Context, request func(*sftp.Client) error) error
 	return s.retry(ctx, func() error {
 		c, err := s.connection()
 		if err == nil {
-			if err = request(c); err == nil || !s.broken(c) {
+			if err = request(c); err == nil || !s.closeIfBroken(c) {
 				return err
 			}
 		}
@@ -123,6 +123,8 @@ func (s *server) do(ctx context.Context, request func(*sftp.Client) error) error
 	})
 }
 
+// write uploads a file, over several connections if necessary. Each outage gets the full time for retries, as long as
+// the upload has advanced since the last one.
 func (s *server) write(ctx context.Context, name string, r io.Reader) error {
 	u := &upload{name: path.Join(s.root, name), data: replay{source: r}}
 	var err error
@@ -131,12 +133,13 @@ func (s *server) write(ctx context.Context, name string, r io.Reader) error {
 		err = s.do(ctx, func(c *sftp.Client) error {
 			before := u.data.end
 			err := u.resume(c)
-			if again = err != nil && u.data.end > before && s.broken(c); again {
+			if again = err != nil && u.data.end > before && s.closeIfBroken(c); again {
 				return nil // the upload has advanced, so this is a new outage
 			}
 			return err
 		})
 	}
+
 	if status := (*sftp.StatusError)(nil); errors.As(err, &status) && status.FxCode() == sftp.ErrSSHFxFailure {
 		if u.written <= maxFATFile && u.data.end > maxFATFile {
 			return fmt.Errorf("%w: %s", err, fatLimit)

@@ -132,8 +132,8 @@ func HostKey(ctx context.Context, c Config, accept func(line, fingerprint string
 	return "", nil
 }
 
-// pin makes config accept only the host key in line.
-func pin(config *ssh.ClientConfig, line string) error {
+// requireHostKey makes config accept only the host key in line.
+func requireHostKey(config *ssh.ClientConfig, line string) error {
 	want, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line))
 	if err != nil {
 		return topology.Invalidf("invalid host key: must be a line such as that in /etc/ssh/ssh_host_ed25519_key.pub")

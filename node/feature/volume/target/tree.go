@@ -173,6 +173,8 @@ func (d directory) rename(_ context.Context, from, to string) error {
 	if err := d.Rename(from, to); err != nil {
 		return err
 	}
+
+	// Sync every directory up to the root, because any of them may be new.
 	for dir := to; dir != "."; {
 		dir = path.Dir(dir)
 		f, err := disk.OpenIn(d.Root, dir, os.O_RDONLY, 0)
