@@ -39,8 +39,8 @@ func (s *server) anonymousCopies() (list []VolumeCopy) {
 	return list
 }
 
-// reachable returns an error if the node of an anonymous volume is lost.
-func (s *server) reachable(v anonymous.Volume) error {
+// checkReachable returns an error if the node of an anonymous volume is lost.
+func (s *server) checkReachable(v anonymous.Volume) error {
 	if !v.Node.Lost() {
 		return nil
 	}
@@ -56,7 +56,7 @@ func (s *server) removeAnonymous(ctx context.Context, v anonymous.Volume, r Remo
 			return Removed{}, cmp.Or[error](err, api.NotFoundf("volume %s has no files on node %s", r.Volume, n.Name))
 		}
 	}
-	if err := s.reachable(v); err != nil {
+	if err := s.checkReachable(v); err != nil {
 		return Removed{}, err
 	}
 	if app, _ := s.Cluster.App(v.App); len(v.UsedBy) > 0 && app.Service(v.Service) != nil {
@@ -82,7 +82,7 @@ func (s *server) restoreAnonymous(
 		return nil, api.Invalidf("volume %s is anonymous, so it has no backups or history", r.Volume).
 			WithHint("restore it without options")
 	}
-	if err := cmp.Or(s.Cluster.MayReach(p, v.App), s.reachable(v)); err != nil {
+	if err := cmp.Or(s.Cluster.MayReach(p, v.App), s.checkReachable(v)); err != nil {
 		return nil, err
 	}
 	if len(v.UsedBy) > 0 {
@@ -91,22 +91,24 @@ func (s *server) restoreAnonymous(
 		return nil, api.Interruptedf("the former instance of volume %s is still stopping", r.Volume).
 			WithHint("try again in a minute")
 	}
-	heir, err := s.heir(v)
+
+	receiver, err := s.receivingInstance(v)
 	if err != nil {
 		return nil, err
 	}
 	together := slices.DeleteFunc(s.anonymous.All(), func(o anonymous.Volume) bool {
-		return o.Node.ID != v.Node.ID || o.Slot != v.Slot || !o.Left.Equal(v.Left) || s.fits(o) != nil
+		return o.Node.ID != v.Node.ID || o.Slot != v.Slot || !o.Left.Equal(v.Left) || s.checkStillAnonymous(o) != nil
 	})
-	if err := s.fits(v); err != nil {
+	if err := s.checkStillAnonymous(v); err != nil {
 		return nil, err
 	}
+
 	var out []Restored
 	for i, o := range together {
-		together[i].Slot = workload.SlotName(heir.App, heir.Service, heir.Slot)
-		out = append(out, Restored{Volume: o.Ref(), Node: heir.NodeName, Time: o.Left})
+		together[i].Slot = workload.SlotName(receiver.App, receiver.Service, receiver.Slot)
+		out = append(out, Restored{Volume: o.Ref(), Node: receiver.NodeName, Time: o.Left})
 	}
-	to, err := s.Cluster.Node(heir.Node)
+	to, err := s.Cluster.Node(receiver.Node)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +116,7 @@ func (s *server) restoreAnonymous(
 	if err != nil {
 		return nil, err
 	}
-	s.places.AwaitReplaced(ctx, heir)
+	s.places.AwaitReplaced(ctx, receiver)
 	for _, o := range passed {
 		if now, _ := s.anonymous.Find(o.Ref()); now.Old() && now.Problem != "" {
 			return nil, api.Unavailablef("cannot restore %s: %s", o.Target, now.Problem)
@@ -123,8 +125,9 @@ func (s *server) restoreAnonymous(
 	return out, nil
 }
 
-// heir returns the instance that gets an old copy: the one in the same slot, or else the service's only one.
-func (s *server) heir(v anonymous.Volume) (workload.InstanceStatus, error) {
+// receivingInstance returns the instance that gets an old copy: the one in the same slot, or else the service's only
+// one.
+func (s *server) receivingInstance(v anonymous.Volume) (workload.InstanceStatus, error) {
 	all := slices.DeleteFunc(s.Status().Placed(v.App), func(i workload.InstanceStatus) bool {
 		planned := func(o workload.Instance) bool { return o.ID == i.ID }
 		if i.Service != v.Service || i.State == workload.StateLost {
@@ -148,8 +151,8 @@ func (s *server) heir(v anonymous.Volume) (workload.InstanceStatus, error) {
 		WithHint("deploy or scale the service first, or save the files with `piccolo volume export %s FILE`", v.Ref())
 }
 
-// fits returns an error if the service now mounts something else in the place of an anonymous volume.
-func (s *server) fits(v anonymous.Volume) error {
+// checkStillAnonymous returns an error if the service now mounts something else in the place of an anonymous volume.
+func (s *server) checkStillAnonymous(v anonymous.Volume) error {
 	app, err := s.Cluster.App(v.App)
 	if err != nil || app.Service(v.Service) == nil {
 		return cmp.Or[error](err, api.NotFoundf("service %s/%s not found", v.App, v.Service))
@@ -170,9 +173,9 @@ type cargo struct {
 	bytes   int64
 }
 
-// cargoOf returns the anonymous volumes with files that the services of some volumes have on a node. It fails if they
-// cannot go to another node, in addition to the space in need.
-func (s *server) cargoOf(
+// anonymousCargo returns the anonymous volumes with files that the services of some volumes have on a node. It fails if
+// they cannot go to another node, in addition to the space in need.
+func (s *server) anonymousCargo(
 	ctx context.Context, volumes []place.Volume, from, to topology.Node, need transfer.Space,
 ) (*cargo, error) {
 	c := &cargo{server: s}

@@ -140,7 +140,7 @@ func (s *server) importArchive(ctx context.Context, p auth.Principal, r ImportRe
 		return out, api.Conflictf("volume %s is not on node %s", r.Volume, n.Name).
 			WithHint("move it there with `piccolo volume move`")
 	}
-	if err := s.sharedPath(n.ID, v.Place, s.together(v)...); err != nil {
+	if err := s.checkPathNotShared(n.ID, v.Place, s.colocated(v)...); err != nil {
 		return out, err
 	}
 	out.Node = n.Name

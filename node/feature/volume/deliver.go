@@ -26,15 +26,17 @@ const maxShared = 8 << 20
 // holder is a node with current files of a project path, and their directory there.
 type holder struct{ node, path string }
 
-func (s *server) holders(app, own string) (list []holder) {
+// holders returns the nodes that have current files at or below an app's project path. For a protected volume, those
+// are in its directory on the disk.
+func (s *server) holders(app, projectPath string) (list []holder) {
 	for _, c := range s.copies() {
-		h := holder{c.Node, own}
-		if c.Old || c.key != app+":"+c.Path || !workload.PathWithin(c.Path, own) {
+		h := holder{c.Node, projectPath}
+		if c.Old || c.key != app+":"+c.Path || !workload.PathWithin(c.Path, projectPath) {
 			continue
 		}
 		if r, ok := s.disks.Of(c.key); ok && c.Disk != nil {
 			v, _ := r.Volume(c.key)
-			if c.Path != own {
+			if c.Path != projectPath {
 				continue
 			} else if v.Stage == disk.Settled || v.Stage == disk.Leaving {
 				h.path = r.Path(v)
@@ -136,10 +138,11 @@ func (s *server) compareFiles(
 	app := s.targetRevision(r.App)
 	own := workload.OwnPath(r.App, r.Name)
 	current, mounted := app.Deliveries()[r.Name]
-	kept := deploy.FilesComparison{Delivery: current, Secret: app.FirstContents(own)}
+	unchanged := deploy.FilesComparison{Delivery: current, Secret: app.FirstContents(own)}
 	if _, removed := s.Cluster.App(r.App); removed == nil && app.Name == "" {
-		return kept, api.Unavailablef("app %s is being changed", r.App).WithHint("try again")
+		return unchanged, api.Unavailablef("app %s is being changed", r.App).WithHint("try again")
 	}
+
 	var nodes []transfer.Comparison
 	var err error
 	if current == "" {
@@ -164,22 +167,25 @@ func (s *server) compareFiles(
 			return err
 		})
 	}
+
+	// A failed comparison fails the deploy if the user's choices or edits would be dropped. An app that has never had a
+	// delivery is deployed with a warning instead.
 	switch {
 	case err == nil:
-		out := decide(r, kept, nodes)
+		out := decideDelivery(r, unchanged, nodes)
 		addFindings(&out, nodes)
 		if app.Name == "" && len(nodes) == 0 {
 			out.Others = s.writersOfName(p, r.Name)
 		}
 		return out, nil
 	case !r.Paths().IsZero():
-		return kept, err
+		return unchanged, err
 	case current == "" && r.Conflicts == "":
-		kept.Skipped = api.Classify(err).Message
+		unchanged.Skipped = api.Classify(err).Message
 	case tree.DigestOf(current) != r.Digest:
-		return kept, err
+		return unchanged, err
 	}
-	return kept, nil
+	return unchanged, nil
 }
 
 // writersOfName returns, by app, the services that write or wrote to the given name in their app's own space.
@@ -215,8 +221,11 @@ func addFindings(out *deploy.FilesComparison, nodes []transfer.Comparison) {
 	}
 }
 
-// decide combines the comparisons of the nodes that have a path. kept is the result if nothing is to be delivered.
-func decide(r deploy.FilesRequest, kept deploy.FilesComparison, nodes []transfer.Comparison) deploy.FilesComparison {
+// decideDelivery combines the comparisons of the nodes that have a path. kept is the result if nothing is to be
+// delivered.
+func decideDelivery(
+	r deploy.FilesRequest, kept deploy.FilesComparison, nodes []transfer.Comparison,
+) deploy.FilesComparison {
 	out := deploy.FilesComparison{New: true, Prepare: true, Changed: tree.Tree{}, Conflicts: tree.Tree{}}
 	edited := tree.DigestOf(kept.Delivery) != r.Digest
 	if len(nodes) == 0 && edited {
@@ -226,12 +235,14 @@ func decide(r deploy.FilesRequest, kept deploy.FilesComparison, nodes []transfer
 	if !slices.ContainsFunc(nodes, needsDelivery) { // a checkout that only lacks files restarts nothing
 		return kept
 	}
+
 	choices := r.Choices()
 	resolves := len(choices.Overwrite)+len(choices.Keep) > 0
 	newVersion := edited && kept.Delivery != ""
 	due := newVersion
 	unknown := tree.Tree{}
 	for _, c := range nodes {
+		// Without a record, the node cannot know whether the project or the service has changed a file.
 		differsWithoutRecord := !c.Known && len(c.Conflicts) > 0
 		if differsWithoutRecord && !resolves && !newVersion {
 			if edited {
@@ -252,6 +263,7 @@ func decide(r deploy.FilesRequest, kept deploy.FilesComparison, nodes []transfer
 			due = due || edited
 		}
 	}
+
 	if len(unknown) > 0 {
 		kept.Unknown = unknown
 		kept.Prepare = false

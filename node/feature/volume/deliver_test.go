@@ -40,7 +40,8 @@ func TestDecideOnADelivery(t *testing.T) {
 		"record lost, unchanged":      {"p", "", nodes{differs}, "keep"},
 		"record lost, edited":         {"o", "", nodes{differs}, "conflict"},
 	} {
-		out := decide(deploy.FilesRequest{Digest: "p", Conflicts: c.choice}, deploy.FilesComparison{Delivery: c.app}, c.nodes)
+		out := decideDelivery(deploy.FilesRequest{Digest: "p", Conflicts: c.choice},
+			deploy.FilesComparison{Delivery: c.app}, c.nodes)
 		got := ""
 		switch kept := out.Delivery == c.app && !out.New; {
 		case len(out.Conflicts) > 0:

@@ -60,9 +60,9 @@ func (s *server) drill(ctx context.Context, _ auth.Principal, r DrillRequest) (o
 		if d.Target == "" || !slices.Contains([]string{"", v.App, v.Ref()}, r.Volume) {
 			continue
 		}
-		read := x.plain
+		read := x.readPlain
 		if v.Protection.Copies != nil {
-			read = x.protected
+			read = x.readProtected
 		}
 		err := read(ctx, v, &d)
 		if ctx.Err() != nil {
@@ -96,7 +96,8 @@ func (x *drill) close() {
 	}
 }
 
-func (d *Drilled) check(ctx context.Context) func(io.Reader) error {
+// fileCounter returns a function that checks an archive, and stores its number of files and their size in d.
+func (d *Drilled) fileCounter(ctx context.Context) func(io.Reader) error {
 	return func(archive io.Reader) (err error) {
 		progress := op.Counting(ctx, "reading the files of "+d.Volume, 0, io.Discard)
 		d.Files, d.Bytes, err = transfer.Check(io.TeeReader(archive, progress))
@@ -104,23 +105,24 @@ func (d *Drilled) check(ctx context.Context) func(io.Reader) error {
 	}
 }
 
-func (x *drill) newest(ctx context.Context, v place.Volume) (*volumebackup.Source, error) {
+func (x *drill) newestBackup(ctx context.Context, v place.Volume) (*volumebackup.Source, error) {
 	return x.backups.Find(ctx, v.Data, volumebackup.Wanted{Key: x.key, Newest: true, Scheduled: true})
 }
 
-func (x *drill) plain(ctx context.Context, v place.Volume, d *Drilled) error {
-	src, err := x.newest(ctx, v)
+func (x *drill) readPlain(ctx context.Context, v place.Volume, d *Drilled) error {
+	src, err := x.newestBackup(ctx, v)
 	if err != nil {
 		return err
 	}
 	defer src.Close()
 	d.Time = src.Time
-	return src.Read(ctx, d.check(ctx))
+	return src.Read(ctx, d.fileCounter(ctx))
 }
 
-func (x *drill) protected(ctx context.Context, v place.Volume, d *Drilled) (err error) {
+// readProtected reads a volume's files from its rebuilt disk. It reuses the last image if that has the volume.
+func (x *drill) readProtected(ctx context.Context, v place.Volume, d *Drilled) (err error) {
 	r := &diskRestore{server: x.server, volume: v}
-	if r.disk, err = x.settled(v); err != nil {
+	if r.disk, err = x.settledDisk(v); err != nil {
 		return err
 	}
 	if x.image == nil || x.image.Disk != r.disk.ID || x.target != d.Target || !x.image.Has(v.Name) {
@@ -131,9 +133,10 @@ func (x *drill) protected(ctx context.Context, v place.Volume, d *Drilled) (err 
 	}
 	x.target = d.Target
 	d.Time = x.image.Time
-	return volumebackup.Pipe(func(w io.Writer) error { return x.image.Export(ctx, v.Name, w) }, d.check(ctx))
+	return volumebackup.Pipe(func(w io.Writer) error { return x.image.Export(ctx, v.Name, w) }, d.fileCounter(ctx))
 }
 
+// rebuild writes the newest backup of a disk to a temporary image on a node.
 func (x *drill) rebuild(ctx context.Context, r *diskRestore) (*history.Image, error) {
 	node, err := r.destination()
 	if err != nil && x.DrillRequest.Node == "" {
@@ -145,7 +148,7 @@ func (x *drill) rebuild(ctx context.Context, r *diskRestore) (*history.Image, er
 	}
 	reading, cancel := context.WithCancel(ctx)
 	defer cancel()
-	b, err := x.newest(reading, r.volume)
+	b, err := x.newestBackup(reading, r.volume)
 	if err != nil {
 		return nil, err
 	}

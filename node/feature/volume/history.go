@@ -77,8 +77,8 @@ var RollBackWithData = op.Op[api.RollbackRequest, api.Deployment]{
 	Audit:   func(r api.RollbackRequest) (string, string) { return "roll back data", r.App },
 }
 
-// settled returns the disk of a volume, once that has its data.
-func (s *server) settled(v place.Volume) (disk.Record, error) {
+// settledDisk returns the disk of a volume, once that has its data.
+func (s *server) settledDisk(v place.Volume) (disk.Record, error) {
 	if v.Protection.Copies == nil {
 		return disk.Record{}, api.Conflictf("volume %s has no history", v.Ref()).
 			WithHint("add `x-piccolo: {copies: 1}` to the volume, or `copies: 0` for only a history")
@@ -96,7 +96,7 @@ func (s *server) findSettled(p auth.Principal, ref string) (disk.Record, error) 
 	if err != nil {
 		return disk.Record{}, err
 	}
-	return s.settled(v)
+	return s.settledDisk(v)
 }
 
 func (s *server) makeSnapshot(

@@ -149,7 +149,9 @@ func (s *server) copies() []VolumeCopy {
 		}
 		list = append(list, c)
 	}
-	unmounted := func(key, path string) {
+
+	// Podman does not list host paths. Take them from the apps, and from the records of those that no app mounts.
+	addUnmounted := func(key, path string) {
 		if path != "" && !slices.ContainsFunc(volumes, func(v place.Volume) bool { return v.Key == key }) {
 			volumes = append(volumes, place.Volume{
 				Data:  workload.Data{Key: key, Path: path},
@@ -158,11 +160,11 @@ func (s *server) copies() []VolumeCopy {
 		}
 	}
 	for _, l := range s.places.Locations() {
-		unmounted(l.Key, l.Path)
+		addUnmounted(l.Key, l.Path)
 	}
 	for _, kept := range s.Status().Paths() {
 		for _, k := range kept.Paths {
-			unmounted(k.Key(), k.Path)
+			addUnmounted(k.Key(), k.Path)
 		}
 	}
 	for _, v := range volumes {
@@ -173,6 +175,8 @@ func (s *server) copies() []VolumeCopy {
 			list = append(list, s.bindCopies(v)...)
 		}
 	}
+
+	// A plain copy is old if its volume has moved to another node or onto a disk.
 	for i, c := range list {
 		l, moved := s.places.Location(c.key)
 		list[i].Old = moved && l.Node != c.Node
@@ -196,6 +200,7 @@ func (s *server) protectedVolumes() (list []workload.KeptVolume) {
 	return list
 }
 
+// bindCopies returns the current and the old copies of a bind mount.
 func (s *server) bindCopies(v place.Volume) (list []VolumeCopy) {
 	l, _ := s.places.Location(v.Key)
 	for _, id := range slices.Concat(s.places.Nodes(v.Data), l.Old) {
@@ -245,9 +250,9 @@ func (s *server) measure(ctx context.Context, list []VolumeCopy, limit time.Dura
 	_ = g.Wait() // always nil
 }
 
-// sharedPath returns an error if a service on the node mounts a host path that is, or is inside, the place's path.
-// Services of the volumes in own do not count.
-func (s *server) sharedPath(node string, p transfer.Place, own ...place.Volume) error {
+// checkPathNotShared returns an error if a service on the node mounts a host path that is, or is inside, the place's
+// path. Services of the volumes in own do not count.
+func (s *server) checkPathNotShared(node string, p transfer.Place, own ...place.Volume) error {
 	for _, app := range s.Apps() {
 		for _, i := range s.Status().Placed(app.Name) {
 			usedByInstance := func(v place.Volume) bool {

@@ -67,6 +67,7 @@ func (s *server) move(ctx context.Context, p auth.Principal, r MoveRequest) (Mov
 	return out, nil
 }
 
+// moveData moves a volume together with those that must stay with it, and does not wait for the services to start.
 func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) (Moved, error) {
 	v, err := s.find(p, r.Volume)
 	if err != nil {
@@ -75,8 +76,9 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 	if v.Protection.Copies != nil {
 		return s.moveProtected(ctx, v, r)
 	}
-	m := &move{server: s, volumes: s.together(v)}
-	if err := m.prepare(p, r); err != nil {
+
+	m := &move{server: s, volumes: s.colocated(v)}
+	if err := m.chooseNodes(p, r); err != nil {
 		return Moved{}, err
 	}
 	out := Moved{From: m.from.Name, To: m.to.Name}
@@ -94,10 +96,12 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 		defer lock.Release()
 		return out, lock.Set(m.to.ID, m.data()...)
 	}
-	if out.Bytes, err = m.check(ctx); err != nil {
+
+	// Check the nodes and pull the images first, so that a refusal causes no downtime.
+	if out.Bytes, err = m.checkNodes(ctx); err != nil {
 		return out, err
 	}
-	if m.cargo, err = s.cargoOf(ctx, m.volumes, m.from, m.to, m.needs); err != nil {
+	if m.cargo, err = s.anonymousCargo(ctx, m.volumes, m.from, m.to, m.needs); err != nil {
 		return out, err
 	}
 	m.cargo.addTo(&out)
@@ -107,8 +111,8 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 	return out, m.run(ctx)
 }
 
-// together returns v and the volumes that must be on the same node, because services mount several or share one.
-func (s *server) together(v place.Volume) []place.Volume {
+// colocated returns v and the volumes that must be on the same node, because services mount several or share one.
+func (s *server) colocated(v place.Volume) []place.Volume {
 	group := []place.Volume{v}
 	all := s.places.All()
 	for i := 0; i < len(group); i++ {
@@ -173,22 +177,24 @@ func (m *move) keys() (keys []string) {
 	return keys
 }
 
-// prepare checks the request against the masters' state, and chooses the nodes.
-func (m *move) prepare(p auth.Principal, r MoveRequest) (err error) {
+// chooseNodes checks the request against the masters' state, and chooses the nodes.
+func (m *move) chooseNodes(p auth.Principal, r MoveRequest) (err error) {
 	if !r.NoCopy {
 		if m.from, err = m.places.Where(m.volumes[0].Data); err != nil {
 			return err
 		}
 	}
+
 	candidates := m.candidates(m.volumes[0])
 	for _, v := range m.volumes {
-		if err := cmp.Or(m.places.Allow(p, v.Data), m.movable(v)); err != nil {
+		if err := cmp.Or(m.places.Allow(p, v.Data), m.checkMovable(v)); err != nil {
 			return err
 		}
 		allowed := m.candidates(v)
 		unsuitable := func(id string) bool { return id == m.from.ID || !slices.Contains(allowed, id) }
 		candidates = slices.DeleteFunc(candidates, unsuitable)
 	}
+
 	const hint = "the node must be Ready and satisfy the services' pin, constraints, platform and reservations"
 	switch {
 	case r.Node == "" && r.NoCopy:
@@ -212,6 +218,7 @@ func (m *move) prepare(p auth.Principal, r MoveRequest) (err error) {
 	return nil
 }
 
+// candidates returns the nodes that can run the services of a volume, best first.
 func (m *move) candidates(v place.Volume) []string {
 	app, err := m.Cluster.App(v.App)
 	if err != nil { // just removed
@@ -220,7 +227,8 @@ func (m *move) candidates(v place.Volume) []string {
 	return m.Candidates(app, v.Services)
 }
 
-func (m *move) movable(v place.Volume) error {
+// checkMovable refuses a volume that is protected, that every node has for itself, or that is not only on the source.
+func (m *move) checkMovable(v place.Volume) error {
 	app, err := m.Cluster.App(v.App)
 	global := func(s workload.Service) bool {
 		return s.Mode == workload.ModeGlobal && slices.Contains(v.Services, s.Name)
@@ -240,12 +248,13 @@ func (m *move) movable(v place.Volume) error {
 	return nil
 }
 
-// check asks the nodes whether the move can succeed, while the services still run. It returns the bytes to copy.
-func (m *move) check(ctx context.Context) (total int64, err error) {
+// checkNodes asks the nodes whether the move can succeed, while the services still run. It returns the bytes to copy.
+func (m *move) checkNodes(ctx context.Context) (total int64, err error) {
 	op.Report(ctx, op.Progress{Text: "checking " + m.from.Name + " and " + m.to.Name})
 	from := transfer.On(m.Host, m.from.ID)
 	to := transfer.On(m.Host, m.to.ID)
 	for i, v := range m.volumes {
+		// A path that is inside another one, or is listed twice, is copied only once.
 		contains := func(o place.Volume) bool {
 			return o.Place.Path != v.Place.Path && within(v.Place.Path, o.Place.Path)
 		}
@@ -253,11 +262,12 @@ func (m *move) check(ctx context.Context) (total int64, err error) {
 		if slices.ContainsFunc(m.volumes, contains) || slices.ContainsFunc(m.volumes[:i], same) {
 			continue
 		}
-		sharedAtSource := m.sharedPath(m.from.ID, v.Place, m.volumes...)
-		sharedAtDestination := m.sharedPath(m.to.ID, v.Place)
-		if err := cmp.Or(sharedAtSource, sharedAtDestination, m.leavesReader(v)); err != nil {
+		sharedAtSource := m.checkPathNotShared(m.from.ID, v.Place, m.volumes...)
+		sharedAtDestination := m.checkPathNotShared(m.to.ID, v.Place)
+		if err := cmp.Or(sharedAtSource, sharedAtDestination, m.checkNoReaderStays(v)); err != nil {
 			return 0, err
 		}
+
 		source, err := from.Stat(ctx, v.Place)
 		if err != nil {
 			return 0, err
@@ -282,7 +292,7 @@ func (m *move) check(ctx context.Context) (total int64, err error) {
 // checkReadOnly checks that the destination has the services' other host paths, which do not move.
 func (m *move) checkReadOnly(ctx context.Context) error {
 	for _, v := range m.volumes {
-		app, _ := m.Cluster.App(v.App) // checked by movable
+		app, _ := m.Cluster.App(v.App) // checked by checkMovable
 		for _, service := range v.Services {
 			for _, path := range hostPaths(app, service) {
 				if slices.ContainsFunc(m.volumes, func(o place.Volume) bool { return within(path, o.Place.Path) }) {
@@ -301,6 +311,8 @@ func (m *move) checkReadOnly(ctx context.Context) error {
 	return nil
 }
 
+// run stops the services, copies their volumes, and only then records the new location. After a failure at any point,
+// the services start again on the source.
 func (m *move) run(ctx context.Context) error {
 	op.Report(ctx, op.Progress{Text: "stopping the services"})
 	hold, err := m.places.Hold(ctx, "moving its data to "+m.to.Name, m.data()...)
@@ -308,9 +320,11 @@ func (m *move) run(ctx context.Context) error {
 		return err
 	}
 	defer hold.Release()
-	if err := m.movable(m.volumes[0]); err != nil { // another move may have finished before the hold began
+	if err := m.checkMovable(m.volumes[0]); err != nil { // another move may have finished before the hold began
 		return err
 	}
+
+	// Tie the services to the source first, so that they never start on an incomplete copy.
 	if err := hold.Pin(m.from.ID, m.to.ID, m.data()...); err != nil {
 		return err
 	}
@@ -396,9 +410,9 @@ func (m *move) undo(ctx context.Context) {
 	}
 }
 
-// leavesReader returns an error if a service of v's app would stay behind, and read the old copy through a
-// parent directory.
-func (m *move) leavesReader(v place.Volume) error {
+// checkNoReaderStays returns an error if a service of v's app would stay behind, and read the old copy through a parent
+// directory.
+func (m *move) checkNoReaderStays(v place.Volume) error {
 	app, err := m.Cluster.App(v.App)
 	for _, i := range m.Status().Placed(v.App) {
 		s := app.Service(i.Service)

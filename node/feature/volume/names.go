@@ -10,9 +10,9 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// namesFree refuses a volume whose Podman name is taken by one that another app has left behind, such as "db-data" of
-// app "shop" for "data" of app "shop-db". Only the node knows the owner of such a volume.
-func (s *server) namesFree(app workload.App) error {
+// checkNamesFree refuses a volume whose Podman name is taken by one that another app has left behind, such as "db-data"
+// of app "shop" for "data" of app "shop-db". Only the node knows the owner of such a volume.
+func (s *server) checkNamesFree(app workload.App) error {
 	ctx, cancel := context.WithTimeout(context.Background(), listTime)
 	defer cancel()
 	data := app.Data()

@@ -58,6 +58,7 @@ func (s *server) paths(ctx context.Context, _ auth.Principal, app string) ([]str
 	return paths, nil
 }
 
+// fill serves Fill.
 func (s *server) fill(ctx context.Context, p auth.Principal, r FillRequest) error {
 	if err := s.Cluster.MayReach(p, r.App); err != nil {
 		return err
@@ -76,7 +77,7 @@ func (s *server) fill(ctx context.Context, p auth.Principal, r FillRequest) erro
 		return err
 	}
 	defer lock.Release()
-	unused := func() error {
+	checkUnused := func() error {
 		paths, err := s.paths(ctx, p, r.App)
 		switch {
 		case slices.Contains(paths, path):
@@ -87,13 +88,13 @@ func (s *server) fill(ctx context.Context, p auth.Principal, r FillRequest) erro
 		}
 		return err
 	}
-	if err := unused(); err != nil {
+	if err := checkUnused(); err != nil {
 		return err
 	}
 	if err := transfer.On(s.Host, n.ID).Fill(lock.Context(), path, r.From, int64(r.MiB)<<20); err != nil {
 		return err
 	}
-	if err := unused(); err != nil { // another deploy may have started the service meanwhile
+	if err := checkUnused(); err != nil { // another deploy may have started the service meanwhile
 		return err
 	}
 	return lock.Set(n.ID, d)

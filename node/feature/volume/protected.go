@@ -67,10 +67,12 @@ func (s *server) takeOver(ctx context.Context, _ auth.Principal, r TakeoverReque
 	return s.disks.TakeOver(ctx, d, to, r.DryRun)
 }
 
+// moveProtected moves the writer of a volume's disk. Anonymous volumes are not mirrored, so if the services have some,
+// they stop earlier, while those are copied.
 func (s *server) moveProtected(ctx context.Context, v place.Volume, r MoveRequest) (Moved, error) {
 	d, ok := s.disks.Of(v.Key)
 	if !ok || r.NoCopy {
-		return Moved{}, protected(v)
+		return Moved{}, errPlainOnly(v)
 	}
 	out := Moved{From: s.disks.Info(d).Writer}
 	for _, v := range d.Volumes {
@@ -78,8 +80,8 @@ func (s *server) moveProtected(ctx context.Context, v place.Volume, r MoveReques
 	}
 	to, err := s.disks.Move(ctx, d, r.Node, func(to topology.Node, switchOver func() error) error {
 		from, _ := s.Cluster.Node(d.Writer) // zero if it was removed
-		m := &move{volumes: s.together(v)}
-		c, err := s.cargoOf(ctx, m.volumes, from, to, transfer.Space{})
+		m := &move{volumes: s.colocated(v)}
+		c, err := s.anonymousCargo(ctx, m.volumes, from, to, transfer.Space{})
 		if err != nil {
 			return err
 		} else if len(c.volumes) == 0 {
@@ -134,7 +136,7 @@ func (s *server) measureProtected(ctx context.Context, c *VolumeCopy) {
 			c.Bytes = &c.Disk.Used
 		}
 		v, _ := r.Volume(c.key)
-		c.Replaced, _ = transfer.On(s.Host, r.Writer).OldCopies(ctx, mounted(r, v)) // none after an error
+		c.Replaced, _ = transfer.On(s.Host, r.Writer).OldCopies(ctx, placeOnDisk(r, v)) // none after an error
 	}
 }
 
@@ -219,7 +221,7 @@ func describeTakeover(volume string, t disk.Takeover) string {
 func RemovalWarning(ctx context.Context, c op.Doer, node string) (warning string, protected map[string]bool) {
 	list, _ := List.Call(ctx, c, VolumeQuery{}) // older masters have no protected volumes
 	protected = map[string]bool{}
-	var names, histories, anonymous []string
+	var onlyHere, histories, anonymous []string
 	for _, v := range list {
 		if v.Target != "" && v.NodeName == node {
 			anonymous = append(anonymous, v.Ref())
@@ -228,20 +230,21 @@ func RemovalWarning(ctx context.Context, c op.Doer, node string) (warning string
 			continue
 		}
 		protected[v.Ref()] = true
-		copies := slices.ContainsFunc(v.Disk.Copies, func(c disk.DiskCopy) bool { return c.Node == node })
+		hasCopy := slices.ContainsFunc(v.Disk.Copies, func(c disk.DiskCopy) bool { return c.Node == node })
 		writtenElsewhere := v.Disk.Writer != node && v.Disk.State != disk.StateBlocked && v.AsOf == nil
 		currentElsewhere := writtenElsewhere ||
 			slices.ContainsFunc(v.Disk.Copies, func(c disk.DiskCopy) bool { return c.Current && c.Node != node })
-		onNode := copies || v.Disk.Writer == node
+		onNode := hasCopy || v.Disk.Writer == node
 		if onNode && !currentElsewhere {
-			names = append(names, v.Ref())
-		} else if copies {
+			onlyHere = append(onlyHere, v.Ref())
+		} else if hasCopy {
 			histories = append(histories, v.Ref())
 		}
 	}
-	if len(names) > 0 {
+
+	if len(onlyHere) > 0 {
 		warning = fmt.Sprintf(" No other node has the current data of %s. "+
-			"To use it, this node must join again and take it over.", strings.Join(names, ", "))
+			"To use it, this node must join again and take it over.", strings.Join(onlyHere, ", "))
 	}
 	if len(histories) > 0 {
 		warning += fmt.Sprintf(" The history and snapshots of %s on this node will be lost.",
@@ -300,6 +303,7 @@ func findOffers(ctx context.Context, c op.Doer) (blocked []VolumeCopy, offers ma
 		for _, other := range slices.Concat([]disk.DiskCopy{{Node: v.Disk.Writer}}, v.Disk.Copies) {
 			t, err := TakeOver.Call(ctx, c, TakeoverRequest{Volume: v.Ref(), Node: other.Node, DryRun: true})
 			best, ok := offers[v.Ref()]
+			// Prefer the last known writer, and otherwise the copy with the latest write.
 			better := !ok || best.Node != best.Writer && t.Written.After(best.Written)
 			if err == nil && better {
 				offers[v.Ref()] = t

@@ -52,6 +52,7 @@ var Remove = op.Op[RemoveRequest, Removed]{
 	},
 }
 
+// remove serves Remove. It removes a protected volume from its disk first, and then deletes the plain copies.
 func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) (Removed, error) {
 	if v, ok := s.anonymous.Find(r.Volume); ok {
 		return s.removeAnonymous(ctx, v, r)
@@ -61,6 +62,7 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 	for _, c := range s.withLeftovers(r.Volume) {
 		s.places.AwaitUnused(ctx, c.key)
 	}
+
 	if isProtected && !r.Old && r.Node == "" {
 		if err := s.disks.Remove(ctx, d, key); err != nil {
 			return out, err
@@ -76,6 +78,7 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 				WithHint("use --node to delete one anyway")
 		}
 	}
+
 	var keys []string
 	for _, c := range s.withLeftovers(r.Volume) {
 		keys = append(keys, c.key)
@@ -90,6 +93,7 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 	} else if len(keys) == 0 {
 		return out, place.NotFound(r.Volume)
 	}
+
 	lock, err := s.places.Lock(ctx, keys...)
 	if err != nil {
 		return out, err
@@ -99,6 +103,7 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 	if err != nil {
 		return out, err
 	}
+
 	ctx = lock.Context()
 	for _, c := range copies {
 		node := transfer.On(s.Host, c.Node)
@@ -136,6 +141,8 @@ func (s *server) withLeftovers(ref string) []VolumeCopy {
 	return append(list, s.copiesOf(workload.OwnPath(app, name))...)
 }
 
+// removeCopy deletes one copy. Of a named volume that is bound to a host path, it deletes the files only if they are an
+// old copy.
 func (s *server) removeCopy(ctx context.Context, node transfer.Node, c VolumeCopy) error {
 	if c.Path == "" && c.place.Path != "" { // a named volume that is bound to a host path
 		if err := node.Remove(ctx, transfer.Place{Volume: c.Name}); err != nil || !c.Old {
@@ -153,10 +160,11 @@ func (s *server) removable(ctx context.Context, r RemoveRequest) ([]VolumeCopy, 
 		return nil, api.Conflictf("only old copies of volume %s are left", r.Volume).
 			WithHint("use --node to delete one anyway")
 	}
+
 	for i, c := range copies {
 		if d, ok := s.disks.Of(c.key); ok && c.Disk != nil {
 			v, _ := d.Volume(c.key)
-			copies[i].place = mounted(d, v)
+			copies[i].place = placeOnDisk(d, v)
 		}
 	}
 	copies = slices.DeleteFunc(copies, func(c VolumeCopy) bool {
@@ -178,6 +186,7 @@ func (s *server) removable(ctx context.Context, r RemoveRequest) ([]VolumeCopy, 
 			return nil, api.NotFoundf("volume %s has no files on node %s", r.Volume, n.Name)
 		}
 	}
+
 	var old, current []VolumeCopy
 	for _, c := range copies {
 		if err := s.checkRemovable(ctx, r, c); err != nil {
@@ -217,7 +226,7 @@ func (s *server) checkRemovable(ctx context.Context, r RemoveRequest, c VolumeCo
 		return api.Conflictf("the files of volume %s on node %s belong to a service", r.Volume, n.Name).
 			WithHint("use --old to delete only old copies, or remove the app first")
 	case deleteCopy:
-		if err := s.sharedPath(c.Node, c.place); err != nil {
+		if err := s.checkPathNotShared(c.Node, c.place); err != nil {
 			return err
 		}
 	}

@@ -123,6 +123,7 @@ func (r RestoreRequest) operation() string {
 	return text
 }
 
+// restore serves Restore. It restores the protected volumes by disk, and the plain ones in groups that share a node.
 func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest) ([]Restored, error) {
 	if v, ok := s.anonymous.Find(r.Volume); ok {
 		return s.restoreAnonymous(ctx, p, v, r)
@@ -148,6 +149,7 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 		}
 		mirrored = append(mirrored, v)
 	}
+
 	out := []Restored{}
 	failures := []error{}
 	if len(mirrored) > 0 {
@@ -156,7 +158,7 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 		failures = append(failures, err)
 	}
 	for len(plain) > 0 { // one group's failure must not keep the other apps down
-		together := s.together(plain[0])
+		together := s.colocated(plain[0])
 		x := &restore{server: s, RestoreRequest: r, together: together}
 		plain = slices.DeleteFunc(plain, func(v place.Volume) bool {
 			belongs := slices.ContainsFunc(together, func(o place.Volume) bool { return o.Ref() == v.Ref() })
@@ -168,6 +170,7 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 		failures = append(failures, x.run(ctx))
 		out = append(out, x.done...)
 	}
+
 	var replaced []string
 	for _, done := range out {
 		if done.Skipped == "" && r.As == "" && volumebackup.Join(failures) == nil {
@@ -213,8 +216,9 @@ type restorePart struct {
 	missing bool
 }
 
+// run finds and checks the backups while the services still run, and then restores them.
 func (x *restore) run(ctx context.Context) (err error) {
-	if err := x.survey(ctx); err != nil || len(x.parts) == 0 {
+	if err := x.findMissing(ctx); err != nil || len(x.parts) == 0 {
 		return err
 	}
 	var refs []string
@@ -222,6 +226,7 @@ func (x *restore) run(ctx context.Context) (err error) {
 		refs = append(refs, p.Ref())
 	}
 	defer func() { err = volumebackup.Explain(err, "cannot restore %s", strings.Join(refs, ", ")) }()
+
 	wanted, err := x.wanted()
 	if err != nil {
 		return err
@@ -232,13 +237,14 @@ func (x *restore) run(ctx context.Context) (err error) {
 		}
 		defer p.source.Close()
 	}
+
 	if err := x.chooseNode(); err != nil {
 		return err
 	}
 	x.files = x.unpackOn(x.to)
 	defer x.files.close()
 	for _, p := range x.parts {
-		if err := x.sharedPath(x.to.ID, p.Place, x.together...); err != nil && x.As == "" {
+		if err := x.checkPathNotShared(x.to.ID, p.Place, x.together...); err != nil && x.As == "" {
 			return err
 		}
 		// A damaged backup must not even stop a service or create a volume.
@@ -248,13 +254,14 @@ func (x *restore) run(ctx context.Context) (err error) {
 			}
 		}
 	}
+
 	if x.As != "" {
-		return x.copy(ctx)
+		return x.restoreAsNew(ctx)
 	}
 	if err := x.checkRoom(ctx); err != nil {
 		return err
 	}
-	return x.replace(ctx)
+	return x.replaceVolumes(ctx)
 }
 
 // checkRoom refuses archives that do not fit beside the present files, while the services still run.
@@ -276,8 +283,8 @@ func (x *restore) checkRoom(ctx context.Context) error {
 	return nil
 }
 
-// survey finds out which parts are missing. With All, it drops the others and those without backups.
-func (x *restore) survey(ctx context.Context) error {
+// findMissing finds out which parts are missing. With All, it drops the others and those without backups.
+func (x *restore) findMissing(ctx context.Context) error {
 	var wanted []*restorePart
 	for _, p := range x.parts {
 		n, err := x.places.Where(p.Data)
@@ -294,6 +301,7 @@ func (x *restore) survey(ctx context.Context) error {
 			exists, err = transfer.On(x.Host, n.ID).Exists(ctx, p.Place)
 			p.missing = err == nil && !exists
 		}
+
 		switch {
 		case x.All && !backedUp && p.missing:
 			x.done = append(x.done, Restored{Volume: p.Ref(), Skipped: "its data is missing, and it has no backups"})
@@ -341,8 +349,8 @@ func (x *restore) chooseNode() (err error) {
 	return err
 }
 
-// copy restores the only part into a new volume.
-func (x *restore) copy(ctx context.Context) error {
+// restoreAsNew restores the only part into a new volume.
+func (x *restore) restoreAsNew(ctx context.Context) error {
 	p := x.parts[0]
 	p.source.Options.File = false // a single file goes into the volume's directory
 	stage := func(ctx context.Context, into transfer.Place) (*transfer.Staged, error) {
@@ -365,15 +373,18 @@ func (s *server) newVolume(ctx context.Context, node, app, name string,
 		return "", err
 	}
 	defer lock.Release()
+
 	exists, err := transfer.On(s.Host, node).Exists(ctx, into)
 	if err != nil {
 		return "", err
 	}
 	_, located := s.places.Location(into.Volume)
-	if exists || located || slices.ContainsFunc(s.copies(), func(c VolumeCopy) bool { return c.key == into.Volume }) ||
-		slices.ContainsFunc(s.places.All(), func(v place.Volume) bool { return v.Key == into.Volume }) {
+	isCopy := func(c VolumeCopy) bool { return c.key == into.Volume }
+	isDefined := func(v place.Volume) bool { return v.Key == into.Volume }
+	if exists || located || slices.ContainsFunc(s.copies(), isCopy) || slices.ContainsFunc(s.places.All(), isDefined) {
 		return "", api.Conflictf("volume %s already exists", into.Volume).WithHint("choose another name")
 	}
+
 	staged, err := stage(lock.Context(), into)
 	if err != nil {
 		return "", err
@@ -418,13 +429,15 @@ func (x *restore) reachable(id string) bool {
 	return err == nil && !n.Lost()
 }
 
-func (x *restore) replace(ctx context.Context) error {
+// replaceVolumes stops the services, extracts every backup beside its volume, and then swaps them all in.
+func (x *restore) replaceVolumes(ctx context.Context) error {
 	hold, err := x.hold(ctx)
 	if err != nil {
 		return err
 	}
 	defer hold.Release()
 	ctx = hold.Context()
+
 	var missing []workload.Data
 	for _, p := range x.parts {
 		nodes := append(x.places.Nodes(p.Data), nowhere)
@@ -445,6 +458,8 @@ func (x *restore) replace(ctx context.Context) error {
 		}
 		missing = append(missing, p.Data)
 	}
+
+	// A path that is inside another one, or is listed twice, is extracted only once.
 	staged := make([]*transfer.Staged, len(x.parts))
 	for i, p := range x.parts {
 		contains := func(o *restorePart) bool {
@@ -460,6 +475,7 @@ func (x *restore) replace(ctx context.Context) error {
 		}
 		defer staged[i].Discard(ctx)
 	}
+
 	if slices.ContainsFunc(x.parts, func(p *restorePart) bool { return slices.Contains(x.Users(p.Key), x.to.ID) }) {
 		return api.Conflictf("a service has started meanwhile").WithHint("try again")
 	}
@@ -540,7 +556,7 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 		}
 	}
 	if err = Restore.Check(r); err == nil && !r.All && r.As == "" {
-		question := "Stop the services of " + withDisk(ctx, c, r.Volume) +
+		question := "Stop the services of " + namesOnSameDisk(ctx, c, r.Volume) +
 			" and replace the data with an earlier state?"
 		err = op.TerminalOf(ctx).Confirm(question)
 	}
@@ -566,8 +582,8 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 	return out, err
 }
 
-// withDisk returns a volume's name, together with those of the other volumes on its disk.
-func withDisk(ctx context.Context, c op.Doer, ref string) string {
+// namesOnSameDisk returns a volume's name, together with those of the other volumes on its disk.
+func namesOnSameDisk(ctx context.Context, c op.Doer, ref string) string {
 	list, _ := List.Call(ctx, c, VolumeQuery{}) // the restore reports the error
 	for _, v := range list {
 		if v.Ref() == ref && v.Disk != nil {

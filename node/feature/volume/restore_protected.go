@@ -25,7 +25,8 @@ func (s *server) restoreProtected(
 	for len(volumes) > 0 {
 		x := &diskRestore{server: s, RestoreRequest: r, volume: volumes[0]}
 		var err error
-		x.disk, err = s.settled(x.volume)
+		x.disk, err = s.settledDisk(x.volume)
+		// The disk's other volumes are restored with it. One that has backups stands for them all.
 		volumes = slices.DeleteFunc(volumes[1:], func(v place.Volume) bool {
 			_, shares := x.disk.Volume(v.Key)
 			if shares && x.volume.Protection.Backup.To == "" {
@@ -33,7 +34,8 @@ func (s *server) restoreProtected(
 			}
 			return shares
 		})
-		done := Restored{Volume: x.volume.Ref(), Skipped: x.skip(err)}
+
+		done := Restored{Volume: x.volume.Ref(), Skipped: x.skipReason(err)}
 		if done.Skipped != "" {
 			out = append(out, done)
 			continue
@@ -41,7 +43,8 @@ func (s *server) restoreProtected(
 		if err == nil {
 			err = volumebackup.Explain(x.run(ctx, &done), "cannot restore %s", x.volume.Ref())
 		}
-		switch failures = append(failures, err); {
+		failures = append(failures, err)
+		switch {
 		case err != nil:
 		case r.As != "":
 			out = append(out, done)
@@ -69,8 +72,8 @@ type diskRestore struct {
 	replaced []disk.Volume
 }
 
-// skip returns why --all must leave the disk alone, or "". unsettled is the error of server.settled.
-func (x *diskRestore) skip(unsettled error) string {
+// skipReason returns why --all must leave the disk alone, or "". unsettled is the error of settledDisk.
+func (x *diskRestore) skipReason(unsettled error) string {
 	switch {
 	case !x.All:
 		return ""
@@ -88,6 +91,8 @@ func (x *diskRestore) skip(unsettled error) string {
 	return ""
 }
 
+// run restores the disk and fills in done. If the state is an earlier one of the same volume, it replaces the whole
+// image. It copies files instead from a plain volume's archive, from a deleted volume, or into a new one.
 func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // closes the target
@@ -109,6 +114,7 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 	done.Node = n.Name
 	done.Time = src.Time
 	done.Recreated = x.recreated
+
 	if x.archive != nil {
 		return x.copyArchives(ctx, n, done)
 	}
@@ -116,6 +122,7 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 	if x.As != "" || (x.fromTarget() && !src.Continues(x.disk, onDisk)) {
 		return x.copyFiles(ctx, src, n.ID, done)
 	}
+
 	x.replaced = x.disk.Volumes
 	image, err := x.history.Prepare(ctx, x.disk, src, n.ID)
 	if err != nil {
@@ -137,6 +144,7 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 	return err
 }
 
+// fromTarget reports whether the state comes from a backup target instead of the nodes' history.
 func (x *diskRestore) fromTarget() bool { return x.From != "" || x.Key != "" || x.All }
 
 // source finds the requested state, or sets x.archive. A connection to a target lasts until ctx ends.
@@ -180,7 +188,7 @@ func (x *diskRestore) destination() (string, error) {
 	candidates := []string{x.disk.Writer}
 	if x.history.Missing(x.disk) {
 		candidates = (&move{server: x.server}).candidates(x.volume)
-		for _, v := range x.together(x.volume) {
+		for _, v := range x.colocated(x.volume) {
 			allowed := (&move{server: x.server}).candidates(v)
 			candidates = slices.DeleteFunc(candidates, func(id string) bool { return !slices.Contains(allowed, id) })
 		}
@@ -214,7 +222,7 @@ func (x *diskRestore) copyFiles(ctx context.Context, src history.Source, node st
 	stage := func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error) {
 		return x.stageImage(ctx, image, volume, node, into, x.options(volume))
 	}
-	return x.deliver(ctx, node, done, stage)
+	return x.installFiles(ctx, node, done, stage)
 }
 
 // copyArchives restores the archives that the volumes of the disk had as plain ones.
@@ -246,7 +254,7 @@ func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done *
 		}
 		need = need.Plus(b.Needs)
 		if x.As == "" && x.disks.Status(to.ID, x.disk.ID).Mounted {
-			if err := files.checkRoom(ctx, mounted(x.disk, v), "on its disk", need, 0); err != nil {
+			if err := files.checkRoom(ctx, placeOnDisk(x.disk, v), "on its disk", need, 0); err != nil {
 				return api.Classify(err).WithHint("raise the volume's size, or restore into a new volume with --as")
 			}
 		}
@@ -258,7 +266,7 @@ func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done *
 	stage := func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error) {
 		return files.stage(ctx, archives[volume], into)
 	}
-	return x.deliver(ctx, to.ID, done, stage)
+	return x.installFiles(ctx, to.ID, done, stage)
 }
 
 // options lets the files fill a disk, which may be smaller than the reserve that a node needs.
@@ -272,8 +280,8 @@ func (x *diskRestore) options(volume string) transfer.Options {
 	return o
 }
 
-// deliver puts what stage extracts into a new volume, or into those in x.replaced.
-func (x *diskRestore) deliver(ctx context.Context, node string, done *Restored,
+// installFiles puts what stage extracts into a new volume, or into those in x.replaced.
+func (x *diskRestore) installFiles(ctx context.Context, node string, done *Restored,
 	stage func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error),
 ) (err error) {
 	if x.As != "" {
@@ -305,9 +313,11 @@ func (s *server) replaceFiles(ctx context.Context, d disk.Record, volumes []disk
 	if err := s.history.Keep(ctx, d, kept); err != nil {
 		return "", err
 	}
+
+	// Extract all volumes before replacing any, so that a bad archive changes nothing.
 	staged := make([]*transfer.Staged, len(volumes))
 	for i, v := range volumes {
-		if staged[i], err = stage(ctx, v.Name, mounted(d, v)); err != nil {
+		if staged[i], err = stage(ctx, v.Name, placeOnDisk(d, v)); err != nil {
 			_ = s.history.RemoveSnapshot(context.WithoutCancel(ctx), d, kept) // nothing has changed
 			return "", err
 		}
@@ -325,13 +335,13 @@ func (s *server) replaceFiles(ctx context.Context, d disk.Record, volumes []disk
 	return kept, nil
 }
 
-// mounted returns the place of a volume on its disk's writer.
-func mounted(d disk.Record, v disk.Volume) transfer.Place {
+// placeOnDisk returns the place of a volume on its disk's writer.
+func placeOnDisk(d disk.Record, v disk.Volume) transfer.Place {
 	return transfer.Place{Path: path.Join(diskserver.MountDir(d.ID), v.Dir)}
 }
 
 func (s *server) importProtected(ctx context.Context, v place.Volume, r ImportRequest) (out Imported, err error) {
-	d, err := s.settled(v)
+	d, err := s.settledDisk(v)
 	if err != nil {
 		return out, err
 	}
@@ -347,7 +357,7 @@ func (s *server) importProtected(ctx context.Context, v place.Volume, r ImportRe
 
 // exportProtected exports a snapshot or the present state from a temporary image, or with Stop, the live files.
 func (s *server) exportProtected(ctx context.Context, v place.Volume, r ExportRequest) error {
-	d, err := s.settled(v)
+	d, err := s.settledDisk(v)
 	if err != nil {
 		return err
 	}
@@ -362,7 +372,7 @@ func (s *server) exportProtected(ctx context.Context, v place.Volume, r ExportRe
 		}
 		defer hold.Release()
 		on, _ := d.Volume(v.Key)
-		return transfer.On(s.Host, d.Writer).Export(hold.Context(), mounted(d, on), r.To)
+		return transfer.On(s.Host, d.Writer).Export(hold.Context(), placeOnDisk(d, on), r.To)
 	default:
 		if src, err = s.history.Current(ctx, d); err != nil {
 			err = api.Classify(volumebackup.Explain(err, "cannot export %s", v.Ref())).

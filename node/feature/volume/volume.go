@@ -35,7 +35,7 @@ func Serve(h *feature.Host) { serve(h) }
 func serve(h *feature.Host) *server {
 	s := &server{Host: h, places: place.New(h), anonymous: anonymous.New(h)}
 	s.disks = disk.New(h, s.places)
-	h.Admit(s.namesFree)
+	h.Admit(s.checkNamesFree)
 	s.adviseOnFullDisks()
 	h.Cluster.AlsoList(s.protectedVolumes)
 	op.Handle(h.Router, TakeOver, s.takeOver)
@@ -135,7 +135,7 @@ func (s *server) checkStopped(v place.Volume) error {
 	return nil
 }
 
-// protected returns the error for an operation that works only on plain volumes.
-func protected(v place.Volume) error {
+// errPlainOnly returns the error for an operation that works only on plain volumes.
+func errPlainOnly(v place.Volume) error {
 	return api.Conflictf("volume %s has copies, so it does not support this operation", v.Ref())
 }
