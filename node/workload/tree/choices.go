@@ -35,8 +35,8 @@ func (c Choices) WithDefault(overwrite, keep bool) Choices {
 	return c
 }
 
-// closeness is 0 if none of the paths contains name, and grows with the length of the longest one that does.
-func closeness(paths []string, name string) int {
+// longestMatch is 0 if none of the paths contains name, and grows with the length of the longest one that does.
+func longestMatch(paths []string, name string) int {
 	best := 0
 	for _, p := range paths {
 		if p == "." {
@@ -50,11 +50,11 @@ func closeness(paths []string, name string) int {
 
 // Removes reports whether the user has asked for the removal of a file that the project no longer has.
 func (c Choices) Removes(name string) bool {
-	return closeness(c.Remove, name) > closeness(c.Keep, name)
+	return longestMatch(c.Remove, name) > longestMatch(c.Keep, name)
 }
 
 // Keeps reports whether a path of Keep contains the file.
-func (c Choices) Keeps(name string) bool { return closeness(c.Keep, name) > 0 }
+func (c Choices) Keeps(name string) bool { return longestMatch(c.Keep, name) > 0 }
 
 // Resolve divides conflicts by the user's decision.
 func (c Choices) Resolve(conflicts Tree) (overwrite, keep, undecided Tree) {
@@ -63,7 +63,7 @@ func (c Choices) Resolve(conflicts Tree) (overwrite, keep, undecided Tree) {
 	undecided = Tree{}
 	for name, e := range conflicts {
 		switch {
-		case closeness(c.Overwrite, name) > closeness(c.Keep, name):
+		case longestMatch(c.Overwrite, name) > longestMatch(c.Keep, name):
 			overwrite[name] = e
 		case c.Keeps(name):
 			keep[name] = e
@@ -108,6 +108,7 @@ func (t Tree) Contains(other Tree) bool {
 func Left(delivered, project, remove Tree) Tree {
 	left := Tree{}
 	for name := range delivered.Without(project).Without(remove) {
+		// Go up to the first parent that the project has. The entry can stay only if that is still a directory.
 		withParents := Tree{}
 		for ; name != "." && project[name].Sum == ""; name = path.Dir(name) {
 			withParents[name] = delivered[name]

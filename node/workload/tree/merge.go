@@ -40,8 +40,9 @@ func Merge(base, edits []byte, deleted []string, limit int64) ([]byte, error) {
 	return writeMembers(members)
 }
 
+// same is like Entry.Same, for the members of archives.
 func (m member) same(o member) bool {
-	sameMode := m.header.Mode&0o104 == o.header.Mode&0o104
+	sameMode := m.header.Mode&significantMode == o.header.Mode&significantMode
 	return sameMode && m.header.Linkname == o.header.Linkname && bytes.Equal(m.content, o.content)
 }
 

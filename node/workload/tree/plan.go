@@ -34,7 +34,7 @@ type Change struct {
 func (s States) Plan() (changes []Change, conflicts Tree) {
 	conflicts = Tree{}
 	replacedDirs := Tree{}
-	for _, name := range s.edited().Paths() {
+	for _, name := range s.editedPaths().Paths() {
 		if s.Keep.Has(name) || replacedDirs.Has(name) {
 			continue
 		}
@@ -74,6 +74,8 @@ func (c Change) changesKind() bool {
 	return c.replacesDir() || noLongerFile || noLongerBinary
 }
 
+// needsConsent reports whether a change could destroy something that the project does not have: the service's own edit,
+// restored data, or a part of a database.
 func (s States) needsConsent(c Change) bool {
 	if c.Have.Sum == c.Want.Sum { // only the mode changes
 		return false
@@ -90,8 +92,8 @@ func (s States) needsConsent(c Change) bool {
 	return (mayBeDatabase || c.replacesDir()) && s.Written()
 }
 
-// edited returns the paths that differ between Base and Target, and the directories that their files need.
-func (s States) edited() Tree {
+// editedPaths returns the paths that differ between Base and Target, and the directories that their files need.
+func (s States) editedPaths() Tree {
 	paths := Tree{}
 	for name, was := range s.Base {
 		if s.Target[name].Sum == "" {

@@ -23,6 +23,9 @@ const (
 	Unknown = "?"
 )
 
+// significantMode has the permissions that count as an edit: executable by the owner, and readable by others.
+const significantMode = 0o104
+
 // Entry describes a file, directory or symbolic link.
 type Entry struct {
 	Sum  string `json:"sum,omitempty"`
@@ -58,7 +61,7 @@ func EntryOf(h *tar.Header, content io.Reader) (Entry, error) {
 	return e, nil
 }
 
-// IsFile reports whether the entry is a regular file.
+// IsFile reports whether the entry is a regular file. Only the Sum of a content has 32 characters.
 func (e Entry) IsFile() bool { return len(e.Sum) == 32 }
 
 // identity ignores what differs between checkouts: times, owners, and the permissions that a usual umask clears.
@@ -66,7 +69,7 @@ func (e Entry) identity() string {
 	if e.Sum == Dir {
 		return Dir
 	}
-	return e.Sum + " " + strconv.Itoa(int(e.Mode&0o104))
+	return e.Sum + " " + strconv.Itoa(int(e.Mode&significantMode))
 }
 
 // Same reports whether two entries have the same content, and are equally executable and private.
