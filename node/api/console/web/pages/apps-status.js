@@ -1,5 +1,5 @@
 // The top of an app's page: its state, what is wrong, and what to do.
-import { may, useCluster } from '../state.js';
+import { isIdle, may, useCluster } from '../state.js';
 import { announce, html, link, useEffect, Words } from '../ui.js';
 import { folded, visible } from './logs-text.js';
 
@@ -8,10 +8,13 @@ const MAX_LINES = 5;
 
 export const total = (list, number) => list.reduce((sum, item) => sum + number(item), 0);
 
-function summary({ name, state, failing, revision, running_revision: good, services }) {
+function summary({ name, state, failing, revision, running_revision: good, services }, instances) {
   const ready = `${total(services, (s) => s.good)} of ${total(services, (s) => s.wanted)} instances are ready`;
+  // A job that has finished or waits for its next run is ready, but the overview does not count it as running.
+  const idle = instances.filter((i) => isIdle(i) && !i.halted).length;
+  const idleNote = idle > 0 ? `, including ${idle} idle` : '';
   return {
-    Running: `App ${name} is ${failing ? 'failing' : 'running'}: revision ${revision}, ${ready}.`,
+    Running: `App ${name} is ${failing ? 'failing' : 'running'}: revision ${revision}, ${ready}${idleNote}.`,
     Stopped: `App ${name} is stopped.`,
     Deploying: `Revision ${revision} is being ${services.every((s) => s.good >= s.wanted) ? 'rolled out and watched for failures' : 'deployed'}: ${ready}.`,
     RollingBack: `Revision ${revision} failed and is being rolled back to revision ${good}: ${ready}.`,
@@ -63,7 +66,7 @@ export function Status({ app, instances, brief }) {
   const cluster = useCluster();
   const closedPorts = cluster.status?.overview?.problems?.filter((p) => p.kind === 'PortClosed') ?? [];
   const alerts = [...cluster.alerts, ...closedPorts].filter((a) => a.app === app.name && !['AppDown', 'UpdateFailed'].includes(a.kind));
-  const text = summary(app);
+  const text = summary(app, instances);
   useEffect(() => announce(text), [text]);
   // A service on a lost node comes first, because it is the likely cause of other failures.
   const troubles = app.services.filter((s) => s.good < s.wanted && app.state !== 'Stopped')
