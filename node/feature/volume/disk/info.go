@@ -305,18 +305,25 @@ func (s *Service) emitEvents(old, r Record) {
 			Message: fmt.Sprintf("app %s: volume %s ", r.App, old.label()) + fmt.Sprintf(format, args...),
 		})
 	}
-	restored := r.Epoch != old.Epoch && r.Restore != ""
+	created := old.Version == 0
+	unverified := r.Asking != 0
+	newEpoch := r.Epoch != old.Epoch
+	restored := newEpoch && r.Restore != ""
+	if created || unverified || restored {
+		return
+	}
+
+	mayLackWrites := r.Forked == r.Epoch
 	switch {
-	case old.Version == 0 || r.Asking != 0 || restored:
 	case r.Deleted():
 		event("VolumeRemoved", old.Writer, "is no longer a protected volume")
-	case r.Epoch != old.Epoch && r.Writer == old.Writer:
+	case newEpoch && r.Writer == old.Writer:
 		event("VolumeTakenOver", r.Writer, "continues on %s without waiting for its other nodes", s.nameOf(r.Writer))
-	case r.Epoch != old.Epoch && r.Forked == r.Epoch:
+	case newEpoch && mayLackWrites:
 		event("VolumeTakenOver", r.Writer, "is now written on %s; "+
 			"writes that only %s had are kept there as a stale snapshot",
 			s.nameOf(r.Writer), s.nameOf(old.Writer))
-	case r.Epoch != old.Epoch:
+	case newEpoch:
 		event("VolumeMoved", r.Writer, "is now written on %s instead of %s", s.nameOf(r.Writer), s.nameOf(old.Writer))
 	case r.Size > old.Size:
 		event("VolumeGrown", r.Writer, "is growing to %s", op.Bytes(r.Size))

@@ -100,10 +100,13 @@ func splitMerged(list []object) (kept, merged []object) {
 		return a.from <= b.from && b.to <= a.to
 	}
 	for _, o := range list {
+		// Two objects with the same number may be listed in either order.
 		if n := len(kept); n > 0 && kept[n-1].number == o.number && covers(kept[n-1], o) {
 			merged = append(merged, o)
 			continue
 		}
+
+		// o replaces the objects at the end of kept that it covers.
 		first := len(kept)
 		for first > 0 && covers(o, kept[first-1]) {
 			first--
