@@ -41,6 +41,7 @@ func (p *planner) begin(a *app) {
 		p.enter(a, workload.RolloutUpdating, workload.Text{}, nil)
 	}
 	p.adopt(a)
+
 	var again workload.RolloutState // the state in which a completed rollout resumes
 	switch r.State {
 	case workload.RolloutDone:
@@ -129,6 +130,7 @@ func (a *app) moving() bool {
 	return !a.Record.Stopped && (state == workload.RolloutUpdating || state == workload.RolloutRollingBack)
 }
 
+// enter moves the rollout to a state, and replaces the reason and log of the previous one.
 func (p *planner) enter(a *app, state workload.RolloutState, reason workload.Text, log []string) {
 	a.rollout.State = state
 	a.rollout.Log = log
@@ -151,6 +153,7 @@ func (p *planner) judgeRollback(sl *slot) {
 	if slices.ContainsFunc(a.services, pulls) {
 		return
 	}
+
 	why := ""
 	timeout := s.readyTimeout(nil)
 	if sl.pending {
@@ -203,14 +206,15 @@ func (p *planner) judge(a *app) {
 				}
 			}
 		}
-		if s.tooMany(failures) && p.fail(s, reason, log) {
+		if s.tooManyFailures(failures) && p.fail(s, reason, log) {
 			p.adopt(a)
 			return
 		}
 	}
 }
 
-func (s *service) tooMany(failures int) bool {
+// tooManyFailures reports whether the share of failed slots exceeds MaxFailureRatio.
+func (s *service) tooManyFailures(failures int) bool {
 	return failures > 0 && float64(failures) > s.config().MaxFailureRatio*float64(len(s.wanted))
 }
 
@@ -260,7 +264,7 @@ func (p *planner) unplaced(a *app, sl *slot, why workload.Text) {
 			waiting++
 		}
 	}
-	if s.tooMany(waiting) && p.fail(s, workload.Say(s.name, " ", sl.name, " cannot be scheduled: ", why), nil) {
+	if s.tooManyFailures(waiting) && p.fail(s, workload.Say(s.name, " ", sl.name, " cannot be scheduled: ", why), nil) {
 		a.failed = true
 		p.wake(0)
 	}
@@ -300,6 +304,7 @@ func (p *planner) finish(a *app) {
 	case a.rollout.State == workload.RolloutRollingBack: // the others may wait for an instance that a drain has spared
 		p.renewIdle(a)
 	}
+
 	settled := true
 	inProgress := false
 	for _, s := range a.services {
@@ -350,6 +355,7 @@ func (p *planner) finish(a *app) {
 	}
 }
 
+// verdict says whether a rollout still has to wait for a slot.
 type verdict int
 
 const (
@@ -376,6 +382,7 @@ func (p *planner) settled(sl *slot) verdict {
 		}
 		return done // the node applies its plan when it is back
 	}
+
 	var fresh *item
 	old := false
 	for _, it := range live {
@@ -439,7 +446,7 @@ func (p *planner) dropExtra(a *app) {
 	for _, s := range a.services {
 		for _, sl := range s.extra {
 			for _, it := range sl.items {
-				it.stopping = s.surplus(it)
+				it.stopping = s.removalReason(it)
 				extra = append(extra, it)
 			}
 		}
@@ -450,8 +457,8 @@ func (p *planner) dropExtra(a *app) {
 	}
 }
 
-// surplus returns why an instance of an extra slot is removed.
-func (s *service) surplus(it *item) string {
+// removalReason returns why an instance of an extra slot is removed.
+func (s *service) removalReason(it *item) string {
 	switch {
 	case s.app.removed:
 		return "the app was removed"

@@ -31,6 +31,7 @@ func (p *planner) adopt(a *app) {
 			s.gone = of != &a.def
 		}
 	}
+
 	a.services = nil
 	for _, name := range slices.Sorted(maps.Keys(a.byName)) {
 		s := a.byName[name]
@@ -63,6 +64,7 @@ func (s *service) applyDefinition(p *planner) {
 	s.mounts = p.hostMounts(s, s.def.Spec, a.def.Volumes)
 	target := a.def.Instance(s.def)
 	s.requires = target.Requires()
+
 	s.good = nil
 	s.goodHash = ""
 	s.changed = true
@@ -98,7 +100,7 @@ func (s *service) applyDefinition(p *planner) {
 			p.applyHomes(it)
 		}
 	}
-	s.choose(p)
+	s.chooseSlots(p)
 }
 
 // specKey identifies the spec of a service within a situation.
@@ -194,8 +196,8 @@ func (s *service) instance(sl *slot, def *workload.Service, of workload.App) wor
 	return i
 }
 
-// choose divides the slots into wanted and extra.
-func (s *service) choose(p *planner) {
+// chooseSlots divides the slots into wanted and extra.
+func (s *service) chooseSlots(p *planner) {
 	s.wanted = nil
 	s.extra = nil
 	names := map[string]bool{}

@@ -50,6 +50,8 @@ func (l *Log) classifyTail(from Position) Condition {
 			return Broken // a Whole frame follows the damage
 		}
 	}
+
+	// Find the first invalid frame. If it was never written completely, it was never synced, so nothing is lost.
 	start := 0
 	r := bytes.NewReader(data[from.offset():])
 	for err == nil {
@@ -140,7 +142,7 @@ func (l *Log) cutBack(id string, intact *Point) (bool, error) {
 	if i < 0 {
 		return false, nil // it expired meanwhile
 	} else if chains[i].Until == 0 {
-		chains = l.closed(l.end, time.Now().UnixMilli())
+		chains = l.endedChains(l.end, time.Now().UnixMilli())
 	}
 	lost := func(p Pin) bool {
 		return chains[i].Contains(p.Position) && (intact == nil || p.Position > intact.Position)
@@ -159,6 +161,7 @@ func (l *Log) cutBack(id string, intact *Point) (bool, error) {
 	return true, l.save(index{Applied: l.index.Applied, Chains: chains, Pins: l.index.Pins, Gaps: l.index.Gaps})
 }
 
+// paused calls pause before each read, so that a check leaves the card time for other work.
 type paused struct {
 	io.Reader
 	pause func() error

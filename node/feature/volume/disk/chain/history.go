@@ -91,8 +91,8 @@ func (l *Log) chains() []Chain {
 	return chains
 }
 
-// closed returns a copy of the chains, in which the growing one has ended. The caller holds mu.
-func (l *Log) closed(at Point, until int64) []Chain {
+// endedChains returns a copy of the chains, in which the growing one has ended. The caller holds mu.
+func (l *Log) endedChains(at Point, until int64) []Chain {
 	chains := slices.Clone(l.index.Chains)
 	if n := len(chains); n > 0 && chains[n-1].Until == 0 {
 		chains[n-1].End = at
@@ -101,6 +101,7 @@ func (l *Log) closed(at Point, until int64) []Chain {
 	return chains
 }
 
+// bytes returns the size of all segments and bases. The caller holds mu.
 func (l *Log) bytes() int64 {
 	var sum int64
 	for _, size := range l.segments {
@@ -112,8 +113,8 @@ func (l *Log) bytes() int64 {
 	return sum
 }
 
-// between returns the number of bytes between two positions. The caller holds mu.
-func (l *Log) between(from, to Position) int64 {
+// bytesBetween returns the number of bytes between two positions. The caller holds mu.
+func (l *Log) bytesBetween(from, to Position) int64 {
 	sum := to.offset() - from.offset()
 	for n := from.segment(); n < to.segment(); n++ {
 		sum += l.segments[n]
@@ -130,7 +131,7 @@ func (l *Log) Due() bool {
 	}
 	if n := len(l.index.Chains); n > 0 && l.index.Chains[n-1].Until == 0 {
 		c := l.index.Chains[n-1]
-		return l.between(c.Start.Position, l.end.Position) > max(c.Bytes, l.limit/8, segmentSize)
+		return l.bytesBetween(c.Start.Position, l.end.Position) > max(c.Bytes, l.limit/8, segmentSize)
 	}
 	return l.end.Position.offset() > 0
 }
@@ -165,7 +166,7 @@ func (l *Log) Base(ctx context.Context, image io.ReaderAt, size int64, settle fu
 		_ = os.Remove(l.basePath(c.ID)) // Open tries again
 	} else {
 		next := l.index
-		next.Chains = append(l.closed(c.Start, time.Now().UnixMilli()), c)
+		next.Chains = append(l.endedChains(c.Start, time.Now().UnixMilli()), c)
 		if err = l.save(next); err == nil {
 			l.notify()
 		}

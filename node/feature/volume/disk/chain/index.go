@@ -38,6 +38,7 @@ func (x index) encode() []byte {
 	return withSum(data[:len(data)-1])
 }
 
+// withSum completes a JSON object that lacks its closing brace with the checksum field.
 func withSum(text []byte) []byte {
 	sum, _ := json.Marshal(crc32.ChecksumIEEE(text))
 	return slices.Concat(text, []byte(sumKey), sum, []byte("}"))

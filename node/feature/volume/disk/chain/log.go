@@ -429,7 +429,7 @@ func (l *Log) BreakAt(stamp Stamp, until int64) error {
 		defer l.mu.Unlock()
 		ended := l.index
 		ended.Applied = next
-		ended.Chains = l.closed(l.end, until)
+		ended.Chains = l.endedChains(l.end, until)
 		if err := l.save(ended); err != nil {
 			return err
 		}

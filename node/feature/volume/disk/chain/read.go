@@ -99,7 +99,7 @@ func (l *Log) Read(id string, from, to Position) (io.ReadCloser, int64, error) {
 	}
 	r := l.frames(from, to)
 	r.release = l.hold(from, to)
-	size := l.between(from, to)
+	size := l.bytesBetween(from, to)
 	return &verifier{ReadCloser: r, left: size}, size, nil
 }
 

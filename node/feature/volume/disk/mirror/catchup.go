@@ -100,7 +100,7 @@ func (c *scan) step(offset int64, since uint64, theirs *digest) error {
 	if send {
 		start := time.Now()
 		var err error
-		if send, err = c.examine(offset, theirs); err != nil {
+		if send, err = c.copyNeedsChunk(offset, theirs); err != nil {
 			c.w.order.Unlock()
 			return err
 		}
@@ -135,21 +135,21 @@ func (c *scan) awaitRoom() {
 	}
 }
 
-// examine reads a chunk into buf, and reports whether the copy needs it. The caller holds order.
-func (c *scan) examine(offset int64, theirs *digest) (bool, error) {
+// copyNeedsChunk reads a chunk into buf, and reports whether the copy needs it. The caller holds order.
+func (c *scan) copyNeedsChunk(offset int64, theirs *digest) (bool, error) {
 	if mine, ok := c.w.image.quickDigest(offset); ok && theirs != nil && mine == *theirs {
 		return false, nil
 	}
 	// A chunk that this run has not written can differ only through a power cut or damage.
 	untouched := theirs != nil && *theirs != damagedDigest && c.w.table.last(offset) == 0
-	yield := untouched && c.authoritative(c.at)
+	copyWins := untouched && c.authoritative(c.at)
 	// A damaged block is given up if this copy lacks it too, and the others are away.
 	spare := func(l *link) bool { return l != c.link && l.silent }
-	if yield {
+	if copyWins {
 		spare = nil
 	}
 	err := c.w.read(c.w.image.readChunk, c.buf, offset, spare)
-	copyCanRepair := yield && errors.Is(err, chain.ErrBadBlock)
+	copyCanRepair := copyWins && errors.Is(err, chain.ErrBadBlock)
 	switch {
 	case c.s.ctx.Err() != nil:
 		return false, context.Cause(c.s.ctx)
@@ -157,7 +157,7 @@ func (c *scan) examine(offset int64, theirs *digest) (bool, error) {
 		return false, c.w.readFailed(err)
 	case err == nil && theirs != nil && digestOf(c.by, c.buf) == *theirs:
 		return false, nil
-	case yield:
+	case copyWins:
 		return false, c.pull(offset, *theirs)
 	case untouched && c.crashedWithoutJournal(), c.d.snapshot().Lost:
 		c.keep()

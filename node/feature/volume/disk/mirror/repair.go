@@ -48,6 +48,7 @@ func (w *writer) repair(region int64, spare func(*link) bool) error {
 	if found == 0 {
 		return nil
 	}
+
 	giveUp := spare != nil
 	for _, l := range links {
 		if l.local == nil && !r.fromCopy(l) && giveUp {
@@ -57,11 +58,12 @@ func (w *writer) repair(region int64, spare func(*link) bool) error {
 		}
 	}
 	if chains := w.d.log.History().Chains; len(r.bad) > 0 && len(chains) > 0 {
-		if c := chains[len(chains)-1]; w.searched[region] != r.search(c) {
+		if c := chains[len(chains)-1]; w.searched[region] != r.searchKey(c) {
 			r.fromHistory(w.ctx, w.d.log, c)
-			w.searched[region] = r.search(c)
+			w.searched[region] = r.searchKey(c)
 		}
 	}
+
 	missing := len(r.bad)
 	if giveUp && missing > 0 && w.ctx.Err() == nil {
 		// The loss is stored first, so that no read and no power cut finds the wrong bytes accepted without it.
@@ -76,6 +78,7 @@ func (w *writer) repair(region int64, spare func(*link) bool) error {
 		}
 		r.accept()
 	}
+
 	w.d.Logger.Error("this node's card has returned wrong data",
 		"offset", region*regionSize, "blocks", found, "repaired", found-missing)
 	w.syncing.Lock()
@@ -128,8 +131,8 @@ func (r *repair) fromCopy(l *link) bool {
 	return true
 }
 
-// search identifies the search of a chain for the remaining blocks.
-func (r *repair) search(c chain.Chain) uint32 { return sumOf(fmt.Append(nil, c.ID, r.bad)) }
+// searchKey identifies the search of a chain for the remaining blocks.
+func (r *repair) searchKey(c chain.Chain) uint32 { return sumOf(fmt.Append(nil, c.ID, r.bad)) }
 
 // fromHistory replays a chain. Only the last version of a block counts: if the card has dropped the write of a
 // sum, an earlier version would match it.

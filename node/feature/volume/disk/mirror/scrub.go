@@ -148,6 +148,8 @@ func (d *Disk) maintain(ctx context.Context, im *image, check func(buf []byte, o
 	}
 }
 
+// scrub reads the image, the history and the stored state, to find damage while an intact source still exists. It also
+// clears reports of damage that have expired.
 func (d *Disk) scrub(ctx context.Context, im *image, check func([]byte, int64) error) error {
 	pause := throttle(ctx)
 	buf := aligned(chunkSize)
@@ -159,6 +161,7 @@ func (d *Disk) scrub(ctx context.Context, im *image, check func([]byte, int64) e
 			failure = err
 		}
 	}
+
 	intact := failure == nil
 	for _, c := range d.log.History().Chains {
 		_, err := d.checkChain(c.ID, pause)
@@ -171,6 +174,7 @@ func (d *Disk) scrub(ctx context.Context, im *image, check func([]byte, int64) e
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	return errors.Join(failure, err, d.update(func(s *stored) {
 		if s.Led != 0 && intact { // a copy is repaired by its catch-up instead
 			s.Suspect = false
