@@ -226,7 +226,6 @@ func addFindings(out *deploy.FilesComparison, nodes []transfer.Comparison) {
 func decideDelivery(
 	r deploy.FilesRequest, kept deploy.FilesComparison, nodes []transfer.Comparison,
 ) deploy.FilesComparison {
-	out := deploy.FilesComparison{New: true, Prepare: true, Changed: tree.Tree{}, Conflicts: tree.Tree{}}
 	edited := tree.DigestOf(kept.Delivery) != r.Digest
 	if len(nodes) == 0 && edited {
 		return deploy.FilesComparison{New: true, Delivery: r.Digest}
@@ -235,7 +234,15 @@ func decideDelivery(
 	if !slices.ContainsFunc(nodes, needsDelivery) { // a checkout that only lacks files restarts nothing
 		return kept
 	}
+	return mergeComparisons(r, kept, nodes, edited)
+}
 
+// mergeComparisons returns a new delivery with the changes and conflicts of all nodes if one is due, and otherwise
+// kept. edited means that the project's files differ from those of the kept delivery.
+func mergeComparisons(
+	r deploy.FilesRequest, kept deploy.FilesComparison, nodes []transfer.Comparison, edited bool,
+) deploy.FilesComparison {
+	out := deploy.FilesComparison{New: true, Prepare: true, Changed: tree.Tree{}, Conflicts: tree.Tree{}}
 	choices := r.Choices()
 	resolves := len(choices.Overwrite)+len(choices.Keep) > 0
 	newVersion := edited && kept.Delivery != ""

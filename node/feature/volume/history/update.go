@@ -128,13 +128,8 @@ func (s *Service) prepareUpdate(ctx context.Context, w records.Writer, r disk.Re
 	if s.Missing(r) {
 		return api.Unavailablef("the writer is missing") // its services cannot start anyway
 	}
-	if record, rollout, _ := s.h.Rollout(r.App); !rollout.WentBack(record) {
-		if rollout.State == workload.RolloutPaused && rollout.Revision == app.Revision {
-			return nil // nothing is replaced until the user acts
-		}
-		if ok, _ := s.places.Prefetched(ctx, r.Writer, r.Keys(), app); !ok {
-			return nil // the rollout reports a failure
-		}
+	if !s.prefetchForUpdate(ctx, r, app) {
+		return nil
 	}
 
 	// Stop the services, so that the snapshot has the data as the old containers left it.
@@ -169,12 +164,31 @@ func (s *Service) prepareUpdate(ctx context.Context, w records.Writer, r disk.Re
 		s.warn(r, err, "updating without a snapshot")
 	}
 
-	for len(next.Snapshots) > keptUpdates {
-		oldest := next.Snapshots[0]
-		s.askAll(ctx, r.Nodes(), r.ID, mirror.Query{Do: mirror.DoUnpin, Name: oldest.Name}, listTimeout)
-		next.Snapshots = next.Snapshots[1:]
-	}
+	next.Snapshots = s.unpinOldest(ctx, r, next.Snapshots)
 	return save(ctx)
+}
+
+// prefetchForUpdate pulls the images while the old containers still run, and reports whether the update may continue.
+// A rollback does not wait for images.
+func (s *Service) prefetchForUpdate(ctx context.Context, r disk.Record, app workload.App) bool {
+	record, rollout, _ := s.h.Rollout(r.App)
+	if rollout.WentBack(record) {
+		return true
+	}
+	if rollout.State == workload.RolloutPaused && rollout.Revision == app.Revision {
+		return false // nothing is replaced until the user acts
+	}
+	pulled, _ := s.places.Prefetched(ctx, r.Writer, r.Keys(), app) // the rollout reports a failure
+	return pulled
+}
+
+// unpinOldest removes all but the newest keptUpdates snapshots from the nodes, and returns those that remain.
+func (s *Service) unpinOldest(ctx context.Context, r disk.Record, snapshots []updateSnapshot) []updateSnapshot {
+	for len(snapshots) > keptUpdates {
+		s.askAll(ctx, r.Nodes(), r.ID, mirror.Query{Do: mirror.DoUnpin, Name: snapshots[0].Name}, listTimeout)
+		snapshots = snapshots[1:]
+	}
+	return snapshots
 }
 
 func (s *Service) warn(r disk.Record, err error, what string) {

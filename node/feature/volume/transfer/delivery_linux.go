@@ -484,6 +484,14 @@ func (p *project) rollbackStates(last, next version) (s tree.States, left tree.T
 	s = p.states(base, earlier.With(instead).With(left))
 	s.Rollback = true
 	s.Allowed = last.Overwrite
+	restoreKeptFiles(&s, next, base, earlier)
+	maps.Copy(s.Keep, last.Keep)
+	return s, left.With(next.Left)
+}
+
+// restoreKeptFiles decides about the files for which next kept the service's version: each stays as it is, or gets that
+// version back. base and earlier are the delivered files before and after the rollback.
+func restoreKeptFiles(s *tree.States, next version, base, earlier tree.Tree) {
 	s.Keep = tree.Tree{}
 	for name, kept := range next.Keep { // a later delivery may have replaced the service's version after all
 		switch _, replaced := next.Instead[name]; {
@@ -494,8 +502,6 @@ func (p *project) rollbackStates(last, next version) (s tree.States, left tree.T
 			s.Keep[name] = kept
 		}
 	}
-	maps.Copy(s.Keep, last.Keep)
-	return s, left.With(next.Left)
 }
 
 // update changes the files from those of the last delivery to those of the next.

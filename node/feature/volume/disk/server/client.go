@@ -121,13 +121,7 @@ func (c *Client) Run(ctx context.Context) error {
 // Each round watches the service for as long as possible. It then stops a service without disks, gives systemd
 // redialTime to restart one that has exited, or installs and starts it.
 func (c *Client) superviseService(ctx context.Context, disks []Disk, start func(string, *mounter)) {
-	disks = slices.DeleteFunc(slices.Clone(disks), func(d Disk) bool {
-		if checkID(d.Record.ID) != nil {
-			return true
-		}
-		alreadyRemoved := d.Remove && !exists(DiskDir(c.opts.DataDir, d.Record.ID))
-		return alreadyRemoved
-	})
+	disks = c.disksToManage(disks)
 	hasDisks := slices.ContainsFunc(disks, func(d Disk) bool { return !d.Remove })
 	if len(disks) == 0 && !unitsInstalled(c.opts.DataDir) {
 		c.setViews(nil, start)
@@ -178,6 +172,17 @@ func (c *Client) superviseService(ctx context.Context, disks []Disk, start func(
 			pause = min(2*pause, lastRetry)
 		}
 	}
+}
+
+// disksToManage returns the disks that have a valid ID and have not been removed from this node yet.
+func (c *Client) disksToManage(disks []Disk) []Disk {
+	return slices.DeleteFunc(slices.Clone(disks), func(d Disk) bool {
+		if checkID(d.Record.ID) != nil {
+			return true
+		}
+		alreadyRemoved := d.Remove && !exists(DiskDir(c.opts.DataDir, d.Record.ID))
+		return alreadyRemoved
+	})
 }
 
 // viewsWithoutService returns the views of disks that have no service.
