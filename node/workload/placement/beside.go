@@ -82,7 +82,7 @@ func (q request) near(b *board) int {
 			fits = fits && o.refusal(b) == "" && b.collides(request{slot: q.slot, def: &o.def}).Plain == ""
 		}
 	}
-	if !fits || b.short(request{def: &all, instead: q.instead}) != "" {
+	if !fits || b.shortage(request{def: &all, instead: q.instead}) != "" {
 		n--
 	}
 	return n

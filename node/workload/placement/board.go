@@ -86,7 +86,7 @@ func (b *board) add(it *item) {
 	for _, name := range it.clusterNetworks() {
 		b.onNetwork[name]++
 	}
-	it.slot.service.counted(b, 1)
+	it.slot.service.addToCounts(b, 1)
 }
 
 func (b *board) drop(it *item) {
@@ -104,12 +104,12 @@ func (b *board) drop(it *item) {
 	for _, name := range it.clusterNetworks() {
 		b.onNetwork[name]--
 	}
-	it.slot.service.counted(b, -1)
+	it.slot.service.addToCounts(b, -1)
 }
 
-// counted updates the counters used to spread instances. Instances on a lost node serve no clients, so they do not
+// addToCounts updates the counters used to spread instances. Instances on a lost node serve no clients, so they do not
 // count toward label spreading.
-func (s *service) counted(b *board, n int) {
+func (s *service) addToCounts(b *board, n int) {
 	s.count[b.index] += n
 	s.app.count[b.index] += n
 	if b.Lost {

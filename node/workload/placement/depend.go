@@ -91,7 +91,7 @@ func (it *item) neverHealthy() workload.Text {
 		return workload.Text{}
 	}
 	unchecked := func(x *item) bool {
-		return x.want && x.status.State == workload.StateRunning && x.status.HealthyWithin != nil && !x.checked()
+		return x.want && x.status.State == workload.StateRunning && x.status.HealthyWithin != nil && !x.hasHealthCheck()
 	}
 	exited := func(x *item) bool { return x.want && x.finished() && x.status.Completed }
 	for _, d := range it.DependsOn {
@@ -174,7 +174,7 @@ func (s *service) mayMeet(c workload.Condition) bool {
 		case st.Failures > 0, st.State == workload.StateUnhealthy, it.finished():
 			return false
 		}
-		unchecked := st.State == workload.StateRunning && st.HealthyWithin != nil && !it.checked()
+		unchecked := st.State == workload.StateRunning && st.HealthyWithin != nil && !it.hasHealthCheck()
 		return c != workload.ConditionHealthy || !unchecked
 	})
 }

@@ -23,15 +23,15 @@ func (it *item) serves() bool {
 	case workload.StateHealthy, workload.StateIdle:
 		return true
 	case workload.StateRunning:
-		return !it.checked()
+		return !it.hasHealthCheck()
 	case workload.StateStopped:
 		return it.finished()
 	}
 	return false
 }
 
-// checked reports whether the instance is known to have a health check.
-func (it *item) checked() bool { return it.status.Checked(it.Spec.Readiness()) }
+// hasHealthCheck reports whether the instance is known to have a health check.
+func (it *item) hasHealthCheck() bool { return it.status.Checked(it.Spec.Readiness()) }
 
 // finished reports whether the instance is a job that exited successfully. A job that rules start is never finished.
 func (it *item) finished() bool {
@@ -167,7 +167,7 @@ func (p *planner) goodInDrain(it *item) bool {
 // unproven reports whether the instance is new and its node was lost before the instance was seen to be ready.
 func (it *item) unproven() bool {
 	st := it.status.State
-	ready := st == workload.StateHealthy || st == workload.StateIdle || st == workload.StateRunning && !it.checked()
+	ready := st == workload.StateHealthy || st == workload.StateIdle || st == workload.StateRunning && !it.hasHealthCheck()
 	return it.want && it.board.Lost && !it.finished() && !ready
 }
 

@@ -183,11 +183,11 @@ func (p *planner) refuses(q request, b *board, homes []home) string {
 		return why
 	}
 	if most := q.def.Placement.MaxPerNode; most > 0 {
-		if n := q.others(b); n >= most {
+		if n := q.otherSlotsOn(b); n >= most {
 			return fmt.Sprintf("has reached the service's limit of %d per node", n)
 		}
 	}
-	if why := b.short(q); why != "" {
+	if why := b.shortage(q); why != "" {
 		return why
 	}
 	if why := b.collides(q).Plain; why != "" {
@@ -196,9 +196,9 @@ func (p *planner) refuses(q request, b *board, homes []home) string {
 	return p.runsElsewhere(q, b)
 }
 
-// others counts the service's other slots on b. It counts slots because one slot may have two instances during an
+// otherSlotsOn counts the service's other slots on b. It counts slots because one slot may have two instances during an
 // update.
-func (q request) others(b *board) int {
+func (q request) otherSlotsOn(b *board) int {
 	n := 0
 	for _, sl := range q.slot.service.slots {
 		if sl != q.slot && slices.ContainsFunc(sl.items, func(it *item) bool { return it.board == b }) {
@@ -244,10 +244,10 @@ func (q request) missingNetwork(b *board) string {
 }
 
 // fits reports whether b has the resources, ports and devices for the instance.
-func (b *board) fits(q request) bool { return cmp.Or(b.short(q), b.collides(q).Plain) == "" }
+func (b *board) fits(q request) bool { return cmp.Or(b.shortage(q), b.collides(q).Plain) == "" }
 
-// short returns a reason if b has too little unreserved memory or CPU.
-func (b *board) short(q request) string {
+// shortage returns a reason if b has too little unreserved memory or CPU.
+func (b *board) shortage(q request) string {
 	want := q.def.Spec.Reservations
 	memory, cpu := b.memory, b.cpu
 	if q.instead != nil && q.instead.board == b {
@@ -287,7 +287,7 @@ func (b *board) collides(q request) workload.Text {
 	}
 	for _, d := range q.def.Spec.Devices {
 		for _, it := range b.devices[d.Source] {
-			if it != q.instead && (q.def.Placement.DevicesAlone || it.alone()) {
+			if it != q.instead && (q.def.Placement.DevicesAlone || it.needsDevicesAlone()) {
 				return workload.Say(d.Source, " is in use", workload.AboutOthers(" by "+it.ID))
 			}
 		}
@@ -295,8 +295,8 @@ func (b *board) collides(q request) workload.Text {
 	return workload.Text{}
 }
 
-// alone reports whether the instance needs exclusive access to its devices.
-func (it *item) alone() bool {
+// needsDevicesAlone reports whether the instance needs exclusive access to its devices.
+func (it *item) needsDevicesAlone() bool {
 	if it.def != nil {
 		return it.def.Placement.DevicesAlone
 	}

@@ -115,6 +115,7 @@ func (s *service) victims(b *board, fits func() bool) []*item {
 			cmp.Compare(x.ID, y.ID),
 		)
 	})
+
 	enough := len(lower) > 0 && fits()
 	for _, it := range lower {
 		it.setDisplaced(false)
@@ -137,7 +138,7 @@ func (p *planner) makeRoom(q request) bool {
 	}
 	var best []*item
 	for _, b := range p.boards {
-		if q.only != nil && b != q.only || q.refusal(b) != "" || b.short(q) == "" {
+		if q.only != nil && b != q.only || q.refusal(b) != "" || b.shortage(q) == "" {
 			continue
 		}
 		here := q
@@ -182,7 +183,7 @@ func (p *planner) resume(sl *slot) {
 		if !it.Displaced || it.board.Lost || it.stopping != "" {
 			continue
 		}
-		fits := func() bool { return it.board.short(request{def: &workload.Service{Spec: it.Spec}}) == "" }
+		fits := func() bool { return it.board.shortage(request{def: &workload.Service{Spec: it.Spec}}) == "" }
 		hasRoom := fits()
 		if !hasRoom && sl.mayDisplace() && it.board.unready() == "" {
 			hasRoom = p.displace(sl.service.victims(it.board, fits))

@@ -26,7 +26,7 @@ func (p *planner) explain(q request, homes []home) workload.Text {
 		}
 		all++
 		why := p.refuses(q, b, homes)
-		if why == b.short(q) {
+		if why == b.shortage(q) {
 			tight = append(tight, b)
 		}
 		if names[why] == nil {
@@ -53,7 +53,7 @@ func (p *planner) explain(q request, homes []home) workload.Text {
 		}
 		part := workload.Say(who, ": ", conjugate(why, len(names[why])))
 		switch collision := b.collides(q); why {
-		case b.short(q):
+		case b.shortage(q):
 			part.Code = workload.ReasonNoRoom
 		case collision.Plain:
 			if collision.Marks != "" {

@@ -483,7 +483,7 @@ func (p *planner) renewIdle(a *app) {
 			}
 			old := sl.items[0]
 			q := request{slot: sl, def: &s.def, volumes: a.def.Volumes, instead: old, only: old.board}
-			fits := old.board.collides(q).Plain == "" && (old.Displaced || old.board.short(q) == "")
+			fits := old.board.collides(q).Plain == "" && (old.Displaced || old.board.shortage(q) == "")
 			if !fits || forbids(&s.def, &old.board.Node) != "" || old.board.older(s.requires) != "" {
 				continue
 			}

@@ -16,6 +16,8 @@ import (
 // equal schedules, regardless of the order of their elements. Correctly placed instances are not moved.
 func (s Situation) Schedule() Schedule { return s.plan().result() }
 
+// plan runs each step for all apps before the next. Surplus instances go first to free their room, and empty slots get
+// that room before updates do.
 func (s Situation) plan() *planner {
 	p := newPlanner(s)
 	for _, a := range p.apps {

@@ -44,6 +44,8 @@ func (p *planner) dropRemoved(a *app) {
 	}
 }
 
+// tidySlot removes the instances that a slot with several no longer needs. An instance that must leave its node stays
+// until another can take over.
 func (p *planner) tidySlot(sl *slot) {
 	for _, it := range sl.items {
 		exclusive := it.Exclusive || sl.service.def.Exclusive
@@ -54,6 +56,7 @@ func (p *planner) tidySlot(sl *slot) {
 	}
 	p.tidyParked(sl)
 	p.tidyHandover(sl)
+
 	var staying, leaving []*item
 	for _, it := range sl.live() {
 		if it.away == "" {
@@ -65,17 +68,17 @@ func (p *planner) tidySlot(sl *slot) {
 	staying = p.dropDuplicates(staying)
 	leaving = p.dropDuplicates(leaving)
 	switch {
-	case p.replaced(staying) || slices.ContainsFunc(p.keepBestOutdated(staying), p.good):
+	case p.dropReplaced(staying) || slices.ContainsFunc(p.keepBestOutdated(staying), p.good):
 		for _, it := range leaving {
 			p.release(it, it.away)
 		}
 	case !sl.service.app.moving(): // during a rollout the old instance may be needed again, and has no room elsewhere
-		p.replaced(leaving)
+		p.dropReplaced(leaving)
 	}
 }
 
-// replaced removes the other instances once a new one among items is proven, and reports whether one is.
-func (p *planner) replaced(items []*item) bool {
+// dropReplaced removes the other instances once a new one among items is proven, and reports whether one is.
+func (p *planner) dropReplaced(items []*item) bool {
 	i := slices.IndexFunc(items, func(it *item) bool { return it.want && p.proven(it, items) })
 	if i < 0 {
 		return false

@@ -79,6 +79,8 @@ func (p *planner) update(a *app) {
 	}
 }
 
+// updateService replaces as many outdated instances as the service's budget and delay allow. A stopped instance does
+// not wait for the next batch.
 func (p *planner) updateService(s *service) {
 	key := s.app.Record.Name + "/" + s.name
 	if at, ok := p.Progress.Batch[key]; ok {
@@ -203,6 +205,7 @@ func (p *planner) replace(old *item, b *budget) {
 		}
 		return
 	}
+
 	here := request{slot: sl, def: &s.def, volumes: of.Volumes, instead: old, only: old.board}
 	same, why := p.find(here)
 	// If the new instance only fits on another node, the two do not conflict.
@@ -223,6 +226,7 @@ func (p *planner) replace(old *item, b *budget) {
 			return
 		}
 	}
+
 	if same != nil {
 		if old.Instance.Stopped || b.reserve(old, true) {
 			p.swap(old, same, true)

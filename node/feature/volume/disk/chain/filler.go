@@ -63,7 +63,7 @@ func (l *Log) Trim() error {
 	l.appending.Lock()
 	defer l.appending.Unlock()
 	if err := l.trim(); err != nil {
-		return l.failed(err)
+		return l.rewindAfter(err)
 	}
 	return nil
 }

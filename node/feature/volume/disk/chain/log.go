@@ -99,6 +99,7 @@ func Open(dir string, limit int64) (*Log, error) {
 	return l, nil
 }
 
+// load finds the last Whole frame after the checkpoint, records any damage in found, and opens the log for appending.
 func (l *Log) load() error {
 	if err := os.MkdirAll(l.dir, 0o700); err != nil {
 		return err
@@ -106,7 +107,7 @@ func (l *Log) load() error {
 	if err := l.loadIndex(); err != nil {
 		return err
 	}
-	if err := l.list(); err != nil {
+	if err := l.scanDir(); err != nil {
 		return err
 	}
 	l.applied = l.index.Applied
@@ -149,8 +150,8 @@ func (l *Log) load() error {
 	return l.rewind(l.end)
 }
 
-// list finds the segments, and deletes unfinished and expired bases.
-func (l *Log) list() error {
+// scanDir finds the segments, and deletes unfinished and expired bases.
+func (l *Log) scanDir() error {
 	entries, err := os.ReadDir(l.dir)
 	if err != nil {
 		return err
@@ -238,7 +239,7 @@ func (l *Log) Append(f *Frame) error {
 	defer l.appending.Unlock()
 	l.out = f.encode(l.encoder, l.out)
 	if err := l.withRoom(func() error { return l.write(l.out, f.Whole) }); err != nil {
-		return l.failed(err)
+		return l.rewindAfter(err)
 	}
 	if f.Whole {
 		l.whole = Point{l.tail, f.Stamp}
@@ -285,7 +286,9 @@ func (l *Log) withRoom(write func() error) error {
 	}
 }
 
-func (l *Log) failed(err error) error {
+// rewindAfter drops everything after End, because a failed write or sync leaves it unknown what the card has stored. It
+// returns err with context. The caller holds appending.
+func (l *Log) rewindAfter(err error) error {
 	if l.file != nil {
 		err = errors.Join(err, l.rewind(l.End()))
 	}
@@ -298,7 +301,7 @@ func (l *Log) Sync() error {
 	defer l.appending.Unlock()
 	l.fill()
 	if err := l.sync(); err != nil {
-		return l.failed(err)
+		return l.rewindAfter(err)
 	}
 	return nil
 }
@@ -323,7 +326,7 @@ func (l *Log) Discard() error {
 	l.appending.Lock()
 	defer l.appending.Unlock()
 	if err := l.rewind(l.whole); err != nil {
-		return l.failed(err)
+		return l.rewindAfter(err)
 	}
 	return nil
 }

@@ -100,7 +100,7 @@ func (c *scan) step(offset int64, since uint64, theirs *digest) error {
 	if send {
 		start := time.Now()
 		var err error
-		if send, err = c.copyNeedsChunk(offset, theirs); err != nil {
+		if send, err = c.examineChunk(offset, theirs); err != nil {
 			c.w.order.Unlock()
 			return err
 		}
@@ -135,8 +135,9 @@ func (c *scan) awaitRoom() {
 	}
 }
 
-// copyNeedsChunk reads a chunk into buf, and reports whether the copy needs it. The caller holds order.
-func (c *scan) copyNeedsChunk(offset int64, theirs *digest) (bool, error) {
+// examineChunk reads a chunk into buf, and reports whether the copy needs it. If the copy's version wins after a
+// power cut, it replaces the writer's chunk instead. The caller holds order.
+func (c *scan) examineChunk(offset int64, theirs *digest) (bool, error) {
 	if mine, ok := c.w.image.quickDigest(offset); ok && theirs != nil && mine == *theirs {
 		return false, nil
 	}

@@ -133,6 +133,7 @@ func (d *Disk) set(change func()) {
 	kick(d.changed)
 }
 
+// kick wakes the receiver of c without blocking.
 func kick(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -164,7 +165,7 @@ func (d *Disk) Apply(r state.Record) error {
 	}
 	err := d.adopt(r)
 	if err == nil {
-		err = d.become()
+		err = d.assumeRole()
 	}
 	if err != nil || d.problem != nil {
 		d.set(func() {
@@ -227,8 +228,8 @@ func (d *Disk) resign(cause error) (holds uint64) {
 	return holds
 }
 
-// become takes the role that the stored record gives this node. It can be repeated after a failure or a power cut.
-func (d *Disk) become() error {
+// assumeRole takes the role that the stored record gives this node. It can be repeated after a failure or a power cut.
+func (d *Disk) assumeRole() error {
 	if err := d.restore(); err != nil {
 		return err
 	}
@@ -246,6 +247,7 @@ func (d *Disk) become() error {
 	if d.replica != nil || !hasRole {
 		return nil
 	}
+
 	flags := os.O_CREATE
 	hasData := s.Usable || s.Record.Phase != state.Creating
 	if s.Writes() && hasData { // an empty image must not take the place of a missing one
@@ -335,6 +337,7 @@ func (d *Disk) lead(image *image) error {
 			return err
 		}
 	}
+
 	w, err := newWriter(d, parent)
 	if err != nil {
 		return err

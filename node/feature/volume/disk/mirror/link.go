@@ -132,6 +132,7 @@ func (l *link) advanceComplete() {
 // wants reports whether a write at offset must be forwarded.
 func (l *link) wants(offset int64) bool { return l.session != nil && offset < l.session.cursor }
 
+// put queues a message for the session, which must exist.
 func (l *link) put(m message) {
 	s := l.session
 	s.queue = m.appendTo(s.queue)
@@ -141,6 +142,8 @@ func (l *link) put(m message) {
 	}
 }
 
+// mark asks the copy to acknowledge all writes so far. It does nothing during a catch-up, when the copy still lacks
+// some.
 func (l *link) mark(k kind) {
 	if s := l.session; s != nil && s.cursor == caughtUp {
 		s.mark = max(s.mark, k)
@@ -176,7 +179,7 @@ func (l *link) drop(cause error) {
 // connect runs one session after another.
 func (l *link) connect() {
 	for delay := time.Duration(0); sleep(l.ctx, delay); {
-		err := l.attempt()
+		err := l.runSession()
 		l.d.mu.Lock()
 		away := machine.Uptime() - l.behind
 		failed := errors.Is(err, errCopyFailed)
@@ -220,8 +223,8 @@ func (l *link) markAlive() {
 	l.heard = machine.Uptime()
 }
 
-// attempt runs one session, and returns why it ended.
-func (l *link) attempt() error {
+// runSession runs one session, and returns why it ended.
+func (l *link) runSession() error {
 	conn, err := l.dial()
 	if err != nil {
 		return err
@@ -307,7 +310,7 @@ func (l *link) receive(s *session, conn net.Conn) error {
 		switch {
 		case m.kind == kindBusy:
 		case m.kind == kindAck:
-			err = l.acknowledged(s, m)
+			err = l.handleAck(s, m)
 		case m.kind == kindPosition && len(s.position) == 0 && json.Unmarshal(m.data, &at) == nil:
 			l.d.set(func() {
 				s.greeted = true
@@ -334,8 +337,8 @@ func (l *link) receive(s *session, conn net.Conn) error {
 	}
 }
 
-// acknowledged handles the answer to a mark. If the copy has no ticket and keeps up, it gets one.
-func (l *link) acknowledged(s *session, m message) error {
+// handleAck handles the answer to a mark. If the copy has no ticket and keeps up, it gets one.
+func (l *link) handleAck(s *session, m message) error {
 	l.d.mu.Lock()
 	if l.session != s || m.seq == 0 || m.seq > l.marked || m.sent > s.sent {
 		l.d.mu.Unlock()
@@ -359,6 +362,7 @@ func (l *link) acknowledged(s *session, m message) error {
 	if m.sent == s.sent && s.mark == 0 { // no later mark is sent or waiting
 		l.owing = 0
 	}
+
 	needsTicket := l.local == nil && l.d.stored.Ticket(l.node) == 0
 	keepsUp := now-m.sent < l.silenceTimeout()
 	if needsTicket && !keepsUp {
@@ -445,6 +449,7 @@ func (l *link) check(now time.Duration) time.Duration {
 	case l.markDue(now):
 		l.mark(kindMark)
 	}
+
 	away := !connected && l.silent
 	upToDate := l.behind == 0 && l.owing == 0
 	l.dozing = away || upToDate

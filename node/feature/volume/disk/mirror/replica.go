@@ -197,6 +197,7 @@ func (r *replica) extendHistory() {
 	}
 }
 
+// base starts a new chain from the image. It unlocks basing, which the caller has locked.
 func (r *replica) base() {
 	defer r.basing.Unlock()
 	var err error

@@ -112,6 +112,7 @@ func (d *Disk) stateIntact() bool {
 	return true
 }
 
+// save writes and syncs one slot after the other, so that a power cut always leaves a valid one.
 func (f *stateFile) save(s stored) error {
 	data, err := json.Marshal(s)
 	data = seal(data)
@@ -143,6 +144,7 @@ func unseal(b []byte) ([]byte, bool) {
 	return data, len(data) > 0 && crc32.ChecksumIEEE(data) == le.Uint32(b)
 }
 
+// snapshot returns a copy of the stored state. It is unrelated to the snapshots in the disk's history.
 func (d *Disk) snapshot() stored {
 	d.mu.Lock()
 	defer d.mu.Unlock()
