@@ -114,7 +114,7 @@ func TestSeveralBoardsAtOnceAreDetectedAsLost(t *testing.T) {
 				}
 				for _, e := range j.suspected(gone...) {
 					if e.By != gossip.Unwatched {
-						t.Errorf("%s lives and is suspected by %s", e.Member.ID, e.By)
+						t.Errorf("%s is alive but suspected by %s, want no suspicion other than Unwatched", e.Member.ID, e.By)
 					}
 				}
 				c.clearFaults()

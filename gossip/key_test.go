@@ -73,14 +73,14 @@ func TestWrongKeyIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		stranger := c.start("n-stranger", "10.0.0.50", func(o *gossip.Options) { o.Keyring.Primary = gossip.NewKey() })
-		eventually(t, "the stranger tries", func() bool { return stranger.Stats().Dials >= 2 })
+		eventually(t, "the node with the wrong key dials twice", func() bool { return stranger.Stats().Dials >= 2 })
 		for _, n := range c.nodes {
 			if got := len(n.Members()); n != stranger && got != 1 {
 				t.Errorf("%s sees %d others", n.id, got)
 			}
 		}
 		if s := stranger.Stats(); s.Rejoins != 0 || s.Alive != 0 {
-			t.Errorf("the stranger got in: %+v", s)
+			t.Errorf("stats of the node with the wrong key = %+v, want no rejoins and no live members", s)
 		}
 		check(t, stranger.SetKeys(c.keys))
 		c.settled(c.nodes...)
@@ -104,30 +104,30 @@ func TestSenderWithoutKeyCannotFillMemory(t *testing.T) {
 			taken += n
 		}
 		if taken < gossip.MaxWord || taken > 2*gossip.MaxWord {
-			t.Errorf("%d KiB were taken from a stranger: %v", taken>>10, err)
+			t.Errorf("%d KiB were read from an unauthenticated peer (%v), want one to two times MaxWord", taken>>10, err)
 		}
 	})
 }
 
-func TestKeyringFile(t *testing.T) {
+func TestKeyringLoadsOnlyFromAPrivateFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "gossip.keys")
 	r := gossip.Keyring{Primary: gossip.NewKey(), Others: []gossip.Key{gossip.NewKey(), gossip.NewKey()}}
 	check(t, os.WriteFile(path, r.Encode(), 0o600))
 	got, err := gossip.LoadKeyring(path)
 	if err != nil || got.Primary != r.Primary || len(got.Others) != 2 || got.Others[1] != r.Others[1] {
-		t.Fatalf("read back %v, %v", got, err)
+		t.Fatalf("LoadKeyring = %v, %v; want the written keyring", got, err)
 	}
 	for _, mode := range []os.FileMode{0o640, 0o604, 0o620} {
 		check(t, os.Chmod(path, mode))
 		if _, err := gossip.LoadKeyring(path); !errors.Is(err, gossip.ErrExposed) {
-			t.Errorf("mode %#o: %v", mode, err)
+			t.Errorf("LoadKeyring with mode %#o = %v, want ErrExposed", mode, err)
 		}
 	}
 	if _, err := gossip.LoadKeyring(filepath.Dir(path)); !errors.Is(err, gossip.ErrInvalid) {
-		t.Errorf("a directory: %v", err)
+		t.Errorf("LoadKeyring of a directory = %v, want ErrInvalid", err)
 	}
 	if _, err := gossip.LoadKeyring(path + "x"); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("no file: %v", err)
+		t.Errorf("LoadKeyring of a missing file = %v, want ErrNotExist", err)
 	}
 }
 
@@ -170,7 +170,7 @@ func FuzzParseKeyring(f *testing.F) {
 		r, err := gossip.ParseKeyring(text)
 		if err != nil {
 			if !errors.Is(err, gossip.ErrInvalid) {
-				t.Fatalf("an error without its sentinel: %v", err)
+				t.Fatalf("error = %v, want ErrInvalid", err)
 			}
 			return
 		}

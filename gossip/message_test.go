@@ -24,14 +24,14 @@ func TestTellReachesOnlyTheRecipient(t *testing.T) {
 			select {
 			case got := <-heard:
 				if !bytes.Equal(got, word) {
-					t.Errorf("heard %d bytes, %d were sent", len(got), size)
+					t.Errorf("received %d bytes that differ from the %d sent", len(got), size)
 				}
 			case <-time.After(10 * time.Second):
-				t.Fatalf("a word of %d bytes is not heard", size)
+				t.Fatalf("a message of %d bytes was not received", size)
 			}
 		}
 		if err := c.nodes[0].Tell(t.Context(), "n-77", make([]byte, gossip.MaxWord+1)); !errors.Is(err, gossip.ErrInvalid) {
-			t.Errorf("too long: %v", err)
+			t.Errorf("Tell of an oversized message = %v, want ErrInvalid", err)
 		}
 		if err := c.nodes[0].Tell(t.Context(), "n-66", []byte("x")); !errors.Is(err, gossip.ErrUnreachable) {
 			t.Errorf("Tell to an unknown member = %v, want ErrUnreachable", err)
@@ -40,7 +40,7 @@ func TestTellReachesOnlyTheRecipient(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := c.nodes[0].Tell(ctx, "n-77", make([]byte, gossip.MaxWord)); err == nil && len(heard) > 0 {
-			t.Error("a frozen member hears")
+			t.Error("a frozen member received the message")
 		}
 		c.net.Thaw(listener.host)
 	})

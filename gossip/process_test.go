@@ -20,7 +20,7 @@ import (
 	"piccolo.io/piccolo/gossip"
 )
 
-// childEnv holds the child that this test binary is to be, as JSON.
+// childEnv describes the child that this test binary runs as, as JSON.
 const childEnv = "PICCOLO_GOSSIP_TEST_CHILD"
 
 // burning is the id of a child that only keeps a processor busy.
@@ -140,7 +140,7 @@ func (c *child) sawWith(prefix, part string) (n int) {
 	return n
 }
 
-// declaredLost counts the verdicts that a node has gone: one that only others reach lives.
+// declaredLost counts the verdicts that a node has gone: one that only others reach is alive.
 func (c *child) declaredLost(id string) int {
 	verdicts := "asked " + id + " reach node " + id
 	return c.saw(verdicts) - c.sawWith(verdicts, gossip.ErrDegraded.Error())

@@ -49,18 +49,18 @@ func TestReachReportsWhyANodeIsUnreachable(t *testing.T) {
 			}
 		}
 		all("at once")
-		eventually(t, "three are held for dead", func() bool { return me.Stats().Lost == 3 })
+		eventually(t, "three members are declared lost", func() bool { return me.Stats().Lost == 3 })
 		all("held for dead")
 
 		c.net.Thaw(frozen.host)
 		c.net.Heal()
-		eventually(t, "who is back answers, whatever memberlist thinks of it", func() bool {
+		eventually(t, "the returned members answer, regardless of their state in memberlist", func() bool {
 			return me.Reach(t.Context(), cut.id, cut.addr) == nil && me.Reach(t.Context(), frozen.id, frozen.addr) == nil
 		})
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := me.Reach(ctx, killed.id, netip.MustParseAddrPort("10.9.9.9:7946")); !errors.Is(err, context.Canceled) {
-			t.Errorf("cancelled: %v", err)
+			t.Errorf("cancelled Reach = %v, want context.Canceled", err)
 		}
 	})
 }
@@ -220,14 +220,14 @@ func TestReachDoesNotCountItsOwnStalls(t *testing.T) {
 	}
 }
 
-func TestProbe(t *testing.T) {
+func TestProbeChecksAMasterWithoutJoining(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		newcomer := c.net.Host("10.0.0.77")
 		o := gossip.Options{ID: "n-new", Bind: newcomer.Addr(port), Keyring: c.keys, Network: newcomer}
 		at := c.nodes[0].addr
 		if err := gossip.Probe(t.Context(), o, at, "n-01"); err != nil {
-			t.Errorf("a master that can be reached: %v", err)
+			t.Errorf("Probe of a reachable master = %v, want nil", err)
 		}
 		if err := gossip.Probe(t.Context(), o, netip.AddrPortFrom(at.Addr(), 1), "n-01"); !errors.Is(err, gossip.ErrRefused) {
 			t.Errorf("Probe of a closed port = %v, want ErrRefused", err)
@@ -235,7 +235,7 @@ func TestProbe(t *testing.T) {
 		wrong := o
 		wrong.Keyring.Primary = gossip.NewKey()
 		if err := gossip.Probe(t.Context(), wrong, at, "n-01"); !errors.Is(err, gossip.ErrUnreachable) {
-			t.Errorf("with a wrong key: %v", err)
+			t.Errorf("Probe with a wrong key = %v, want ErrUnreachable", err)
 		}
 		if got := len(c.nodes[0].Members()); got != 1 {
 			t.Errorf("after probing %d members are known, want 1", got)
@@ -265,13 +265,13 @@ func TestOnLoopback(t *testing.T) {
 				t.Error(err)
 			}
 			if err := nodes[0].Reach(t.Context(), "n-1", netip.AddrPortFrom(bind.Addr(), 1)); !errors.Is(err, gossip.ErrRefused) {
-				t.Errorf("a closed port: %v", err)
+				t.Errorf("Reach of a closed port = %v, want ErrRefused", err)
 			}
 			nodes[2].stop()
 			eventually(t, "the goodbye is seen", func() bool { return nodes[0].state("n-2") == gossip.Left })
 			s := nodes[0].Stats()
 			if s.BytesIn == 0 || s.BytesOut == 0 || s.Left != 1 {
-				t.Errorf("stats: %+v", s)
+				t.Errorf("stats = %+v, want traffic in both directions and one member that left", s)
 			}
 		})
 	}

@@ -59,7 +59,7 @@ func (b *syncBuffer) Len() int {
 	return b.buf.Len()
 }
 
-// The probe that memberlist leaves behind costs no time at the end of Run, and is heard of no more.
+// The probe that memberlist leaves behind costs no time at the end of Run, and has no later effect.
 func TestRunDoesNotWaitForTheLastProbe(t *testing.T) {
 	for _, p := range []gossip.Profile{gossip.ProfileLAN, gossip.ProfileWiFi, gossip.ProfileWAN} {
 		synctest.Test(t, func(t *testing.T) {

@@ -88,7 +88,7 @@ func podmanHeader(version string, h http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-func TestUnusablePodman(t *testing.T) {
+func TestUnusablePodmanIsExplained(t *testing.T) {
 	dir := shortDir(t)
 	dead := filepath.Join(dir, "dead")
 	l, err := net.Listen("unix", dead)
@@ -161,7 +161,7 @@ func TestUnusablePodman(t *testing.T) {
 	}
 }
 
-func TestBadAnswers(t *testing.T) {
+func TestBadAnswersAreRejected(t *testing.T) {
 	for name, body := range map[string]string{
 		"not JSON": "<html>", "wrong shape": `{"a":1}`, "cut short": `[{"Id":"a"`, "huge": "[" + strings.Repeat(" ", 17<<20) + "]",
 	} {
@@ -201,9 +201,9 @@ func TestListSurvivesABrokenContainer(t *testing.T) {
 	}
 }
 
-// TestCutOff: the times of a container say nothing of whether its newest run has ended, as the clock may have
+// TestCutOffIgnoresTimestamps: the times of a container say nothing of whether its newest run has ended, as the clock may have
 // been set in between.
-func TestCutOff(t *testing.T) {
+func TestCutOffIgnoresTimestamps(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	e := fakeEngine(t, f, podman.Timeouts{})
 	for _, later := range []time.Duration{-time.Hour, time.Hour} {

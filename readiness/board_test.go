@@ -162,8 +162,8 @@ func TestBoardsGetTheExpectedResults(t *testing.T) {
 	}
 }
 
-// TestGates holds for every board and gate what the gates promise.
-func TestGates(t *testing.T) {
+// TestGatesApplyTheirSeverityRules holds for every board and gate what the gates promise.
+func TestGatesApplyTheirSeverityRules(t *testing.T) {
 	for _, board := range []string{"pi-zero-2", "pi-3", "pi-4", "pi-5", "x86-vm", "container"} {
 		c := boardChecker(t, board, func(o *Options, p *probe) {
 			o.PodmanVersion = func(context.Context) (string, error) { return "", errors.New("refused") }

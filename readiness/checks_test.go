@@ -76,7 +76,7 @@ type hinted struct{ error }
 
 func (hinted) Hint() string { return "run piccolo as root" }
 
-func TestChecks(t *testing.T) {
+func TestChecksReportSeverityAndRemedy(t *testing.T) {
 	const e, w, fine = SeverityError, SeverityWarning, SeverityOK
 	unknown := errors.New("no way")
 	for _, tt := range []one{
@@ -128,7 +128,7 @@ func TestChecks(t *testing.T) {
 	}
 }
 
-func TestPorts(t *testing.T) {
+func TestPortsInUseAreReported(t *testing.T) {
 	tcp, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -329,7 +329,7 @@ func TestArchitecture(t *testing.T) {
 	}
 }
 
-func TestOptions(t *testing.T) {
+func TestNewNamesTheInvalidOption(t *testing.T) {
 	for field, opts := range map[string]Options{
 		"DataDir":          {DataDir: "here"},
 		"PodmanRoot":       {PodmanRoot: "here"},

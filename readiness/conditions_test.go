@@ -98,7 +98,7 @@ func TestEveryTableRowIsComplete(t *testing.T) {
 		}
 		for _, r := range s.reasons {
 			if !r.FromNode() {
-				t.Errorf("%s raises %s, which is the masters' word", s.name, r)
+				t.Errorf("%s raises %s, which only the masters may set", s.name, r)
 			}
 		}
 	}

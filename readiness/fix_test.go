@@ -42,7 +42,7 @@ func sickPi(t *testing.T, r *recorder) *Checker {
 	})
 }
 
-func TestFix(t *testing.T) {
+func TestFixAppliesRemediesOnce(t *testing.T) {
 	r := &recorder{}
 	c := sickPi(t, r)
 	cmdline := c.path("/boot/firmware/cmdline.txt")

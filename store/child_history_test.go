@@ -19,7 +19,7 @@ import (
 const mountEnv = "PICCOLO_TEST_MOUNT"
 
 // mountDisk mounts a small disk in the child's own mount namespace, if there is
-// one, and returns where the data are to be. The key file lies outside.
+// one, and returns the directory for the data. The key file lies outside.
 func mountDisk(dir string) (disk string, err error) {
 	if os.Getenv(mountEnv) == "" {
 		return dir, nil

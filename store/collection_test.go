@@ -29,7 +29,7 @@ func revision(t testing.TB, m *store.Member) int64 {
 	return must[int64](t)(m.Revision(bg()))
 }
 
-func TestCollection(t *testing.T) {
+func TestCollectionChecksExistenceAndRevision(t *testing.T) {
 	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)
@@ -169,7 +169,7 @@ func TestModifyLosesNothing(t *testing.T) {
 	}
 }
 
-func TestCommit(t *testing.T) {
+func TestCommitIsAtomic(t *testing.T) {
 	t.Parallel()
 	m := storetest.New(t)
 	c, names := fruits(m), store.NewCollection[string](m, "names", "name")

@@ -103,7 +103,7 @@ func flipBit(b []byte) []byte {
 	return b
 }
 
-func TestDamagedDirectory(t *testing.T) {
+func TestDamagedDirectoryIsReportedUnchanged(t *testing.T) {
 	runtest.Slow(t)
 	good := goodDir(t)
 	for name, c := range map[string]struct {

@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-func TestFollow(t *testing.T) {
+func TestFollowDeliversStateThenChanges(t *testing.T) {
 	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)

@@ -11,7 +11,7 @@ import (
 )
 
 // The interceptor's operations fit beside the largest Commit, and its conflicts are distinct from the caller's.
-func TestInterceptor(t *testing.T) {
+func TestInterceptorAddsToTheSameCommit(t *testing.T) {
 	t.Parallel()
 	m := storetest.New(t)
 	things, log := store.NewCollection[int](m, "things", "thing"), store.NewCollection[int](m, "log", "line")

@@ -108,7 +108,7 @@ func wantNoQuorum(t *testing.T, m *store.Member) {
 	wg.Wait()
 }
 
-func TestPortInUse(t *testing.T) {
+func TestRunReportsAPortInUse(t *testing.T) {
 	t.Parallel()
 	opts := storetest.Options(t)
 	_, _ = storetest.Start(t, opts)

@@ -11,10 +11,10 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-// TestRecoverStandby: of two masters the active one is lost. The standby, which
+// TestStandbyRecoversTheCluster: of two masters the active one is lost. The standby, which
 // has no vote, makes a cluster of its own of what it knows; the other one comes
-// back, is not heard, and joins again as standby.
-func TestRecoverStandby(t *testing.T) {
+// back, is ignored, and joins again as standby.
+func TestStandbyRecoversTheCluster(t *testing.T) {
 	t.Parallel()
 	g := storetest.Cluster(t, 1)
 	var newest int64

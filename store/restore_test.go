@@ -93,7 +93,7 @@ func wantRestored(t *testing.T, l lostCluster, opts store.Options, done store.Re
 	}
 }
 
-func TestRestore(t *testing.T) {
+func TestRestoreKeepsRecordsAndRaisesRevision(t *testing.T) {
 	t.Parallel()
 	l := loseCluster(t)
 	opts := l.opts
@@ -146,7 +146,7 @@ func TestRestoredClusterIsAnother(t *testing.T) {
 	}
 }
 
-func TestRestoreTwice(t *testing.T) {
+func TestEachRestoreRaisesTheRevision(t *testing.T) {
 	t.Parallel()
 	l := loseCluster(t)
 	for i := range int64(2) {
@@ -206,9 +206,9 @@ func TestRestoreRefuses(t *testing.T) {
 	wantErr(t, "Restore", err, context.Canceled)
 }
 
-// TestReplace: one record of the database is damaged, an older one is in the
+// TestDamagedRecordsAreReplacedOrReported: one record of the database is damaged, an older one is in the
 // snapshot, a newer record is only in the database.
-func TestReplace(t *testing.T) {
+func TestDamagedRecordsAreReplacedOrReported(t *testing.T) {
 	t.Parallel()
 	l := loseCluster(t)
 	m, stop := storetest.Start(t, l.opts)

@@ -55,7 +55,7 @@ func TestProgressIsDeliveredOnceOnRequest(t *testing.T) {
 		comesUp(t, quiet, seen, rev)
 		comesUp(t, other, late, rev)
 		if newest := must[int64](t)(m.NewestRevision(bg())); newest != rev {
-			t.Errorf("the newest revision is %d, not %d", newest, rev)
+			t.Errorf("the newest revision is %d, want %d", newest, rev)
 		}
 	}
 	rev := must[int64](t)(quiet.Update(bg(), "a", store.AnyRevision, fruit{"a", 2}))

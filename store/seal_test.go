@@ -25,7 +25,7 @@ func testSealer(t testing.TB) (*Sealer, string) {
 	return s, path
 }
 
-func TestKeyFile(t *testing.T) {
+func TestKeyFileMustBePrivateAndValid(t *testing.T) {
 	_, path := testSealer(t)
 	if info, err := os.Stat(path); err != nil || info.Mode() != 0o600 {
 		t.Errorf("mode %v, %v", info.Mode(), err)
@@ -57,7 +57,7 @@ func TestKeyFile(t *testing.T) {
 	}
 }
 
-func TestRotation(t *testing.T) {
+func TestRotatedKeysStillOpenOldRecords(t *testing.T) {
 	old, path := testSealer(t)
 	place, text := []byte("place"), []byte("text")
 	sealed := old.Seal(place, text)
@@ -121,7 +121,7 @@ func TestAlteredSealedValueIsUnreadable(t *testing.T) {
 	}
 }
 
-func TestEnvelope(t *testing.T) {
+func TestEnvelopeChecksVersionAndKind(t *testing.T) {
 	for _, c := range []struct{ plain, want string }{
 		{`{"v":1,"kind":"node","data":{"a":1}}`, ""},
 		{`{"v":2,"kind":"node","data":{"a":1}}`, "version 2"},

@@ -25,7 +25,7 @@ func snapshotTo(t testing.TB, m *store.Member, path string) store.SnapshotInfo {
 	return must[store.SnapshotInfo](t)(m.Snapshot(bg(), f))
 }
 
-func TestSnapshot(t *testing.T) {
+func TestSnapshotHasTheLatestRevision(t *testing.T) {
 	t.Parallel()
 	opts := storetest.Options(t)
 	m, _ := storetest.Start(t, opts)
@@ -95,7 +95,7 @@ func TestSnapshotIncludesAcknowledgedWrites(t *testing.T) {
 	}
 }
 
-func TestSnapshotWithoutQuorum(t *testing.T) {
+func TestSnapshotNeedsNoQuorum(t *testing.T) {
 	t.Parallel()
 	a, b := storetest.Options(t), storetest.Options(t)
 	a.Name, b.Name, b.Sealer = "n-a", "n-b", a.Sealer

@@ -98,7 +98,7 @@ func TestFlippedBitsLoseOnlyTheirEntry(t *testing.T) {
 				t.Fatalf("bit at %d: wrong data %+v", at, e)
 			}
 			if first != next {
-				t.Fatalf("bit at %d: %d follows %d without a word", at, first, next-1)
+				t.Fatalf("bit at %d: %d follows %d without a gap entry", at, first, next-1)
 			}
 			next = e.Sequence + 1
 		}
@@ -141,7 +141,7 @@ func TestDiskFullKeepsEntriesInMemory(t *testing.T) {
 		t.Fatalf("%d entries: %q", len(got), got[:3])
 	}
 	if !strings.Contains(strings.Join(got, "\n"), " gap ") {
-		t.Fatalf("events were dropped without a word")
+		t.Fatalf("events were dropped without a gap entry")
 	}
 	r.reopen()
 	if again := r.all(); fmt.Sprint(again) != fmt.Sprint(got) {

@@ -101,7 +101,7 @@ func TestDurableEntriesAppearOnceOrInAGap(t *testing.T) {
 				}
 				for n := acked + 1; n <= last; n++ {
 					if !seen[n] {
-						rt.Fatalf("entry %d is missing without a word; %d acknowledged, %d last", n, acked, last)
+						rt.Fatalf("entry %d is missing without a gap entry; %d acknowledged, %d last", n, acked, last)
 					}
 				}
 				if s := r.b.Stats(); s.Bytes > r.opts.MaxBytes+int64(r.opts.SegmentBytes) {

@@ -211,7 +211,7 @@ func TestEntryIsDurableBeforeItIsAnnounced(t *testing.T) {
 }
 
 // The oldest events go first, audit and gaps stay, and nothing is
-// missing without a word.
+// missing without a gap entry.
 func TestEvictionKeepsAuditEntriesAndGaps(t *testing.T) {
 	r := newRig(t, nil)
 	r.must(KindAudit, "first")
