@@ -32,7 +32,7 @@ func TestLossesAreTimedAcrossLeadersAndClockSteps(t *testing.T) {
 		{&late, 1000 * time.Hour, time.Minute, 10 * time.Minute},
 	} {
 		if got := look(c.l, c.wall, c.steady); got != c.want {
-			t.Errorf("at %s, steady %s: lost for %s, not %s", c.wall, c.steady, got, c.want)
+			t.Errorf("at %s, steady %s: lost for %s, want %s", c.wall, c.steady, got, c.want)
 		}
 	}
 	if got := first.Look([]topology.Node{{ID: "n-1"}}, epoch, 8*time.Hour, after); len(got) != 0 {

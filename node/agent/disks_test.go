@@ -16,7 +16,7 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 )
 
-func TestDisks(t *testing.T) {
+func TestDiskWritesAreCounted(t *testing.T) {
 	sys := t.TempDir()
 	for name, text := range map[string]string{
 		"devices/mmcblk0/mmcblk0p2/partition": "2", "devices/mmcblk0/mmcblk0p3/partition": "3", "devices/mmcblk0/stat": "1 2 3 4 5 6 100 8",

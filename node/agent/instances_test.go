@@ -168,7 +168,7 @@ func TestLeaseWaitsForThePlan(t *testing.T) {
 	b.waitInstance("motor", workload.StateRunning)
 }
 
-// TestLeaseOfAContestedPlan: the masters' word counts for exclusive instances that
+// TestLeaseOfAContestedPlan: the masters' confirmation applies to exclusive instances that
 // their plan has too; others end with the lease. What only asks for a master that
 // answers runs on.
 func TestLeaseOfAContestedPlan(t *testing.T) {

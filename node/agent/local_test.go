@@ -105,7 +105,7 @@ func TestOfflineStopEndsOnReconnect(t *testing.T) {
 }
 
 // TestStopOnABrokenDisk: what may have filled the disk is stopped anyway, and the
-// word is kept when it is given again and the disk takes it.
+// stop is stored when it is repeated and the disk is writable.
 func TestStopOnABrokenDisk(t *testing.T) {
 	t.Parallel()
 	b, _, web := offlineShop(t)

@@ -71,7 +71,7 @@ func (w *modelWorld) answered(sent time.Time, lease time.Duration, revision int6
 	}
 }
 
-// mayRest reports whether a container may be stopped because no master is heard. The
+// mayRest reports whether a container may be stopped because no master answers. The
 // caller holds mu.
 func (w *modelWorld) mayRest(name string) bool {
 	s := &w.alone

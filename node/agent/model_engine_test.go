@@ -135,7 +135,7 @@ func (c modelClient) call(ctx context.Context, takes time.Duration) error {
 func (c modelClient) act(ctx context.Context, op, id string, takes time.Duration) (*podman.Container, error) {
 	c.mu.Lock()
 	box := c.find(id)
-	name := id // of one that is to be made
+	name := id // of a container that does not exist yet
 	if box != nil {
 		name = box.Name
 	}

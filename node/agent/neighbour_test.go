@@ -128,7 +128,7 @@ func TestNewerPlanFromNeighborIsApplied(t *testing.T) {
 	}
 	b.mu.Lock()
 	if !b.takenAt.Equal(signed) {
-		t.Errorf("it is a master's word of %s, not of %s", b.takenAt, signed)
+		t.Errorf("takenAt = %s, want the signing time %s", b.takenAt, signed)
 	}
 	b.mu.Unlock()
 	b.master.edit(func(m *fakeMaster) { m.down, m.plan = nil, plan(8, "info") })

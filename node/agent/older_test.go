@@ -75,7 +75,7 @@ func TestNeighbourOfADamagedPlan(t *testing.T) {
 	})
 	b.master.edit(func(m *fakeMaster) { m.down, m.plan = nil, older })
 	b.Retry()
-	eventually(t, "the master's word", func() string {
+	eventually(t, "the master's plan is applied", func() string {
 		if s, list := b.Status(), b.Instances(); s.PlanTrouble != "" || len(list) != 1 {
 			return fmt.Sprintf("%s; %+v", s.PlanTrouble, list)
 		}

@@ -279,7 +279,7 @@ func TestNodeStartsWithDamagedPlan(t *testing.T) {
 }
 
 // TestViewIsKept: without a master the board still knows its cluster, and
-// since when it has heard nothing.
+// the time of the last contact.
 func TestViewIsKept(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)

@@ -162,7 +162,7 @@ func TestDiscoveredMastersComeFirst(t *testing.T) {
 		}
 		dead++ // one is dialled at a time
 		b.Retry()
-		runtest.Until(t, "it is heard that gossip sees one that is known already", func() bool {
+		runtest.Until(t, "the agent consumes the wake-up for a known master", func() bool {
 			return len(b.wake.connect) == 0
 		})
 		e.Seek()

@@ -160,28 +160,28 @@ func TestAsOfIsLastContact(t *testing.T) {
 	defer close(hang)
 	later := pass(time.Minute)
 	b.master.notify(workload.Notice{PlanRevision: 3})
-	eventually(t, "its word counts", func() string {
+	eventually(t, "the notice advances AsOf", func() string {
 		if got := b.View().AsOf; !got.Equal(later) {
 			return got.String()
 		}
 		return ""
 	})
-	// Until the connection is closed, the answer to a report may still come, which is a word too.
+	// Until the connection is closed, the answer to a report may still come, which also counts as contact.
 	b.master.edit(func(m *fakeMaster) { m.hang, m.down, m.onClose = hang, errRefusedDial, func() { pass(time.Minute) } })
 	b.CheckMaster()
 	b.waitMode(ModeOffline)
 	if got := b.View().AsOf; !got.Equal(later) {
-		t.Errorf("as of %s, and the last word was at %s", got, later)
+		t.Errorf("AsOf = %s, want the last contact at %s", got, later)
 	}
 	stop()
 	again, err := New(b.opts)
 	if err != nil || !again.View().AsOf.Equal(later) {
-		t.Errorf("kept as of %s, %v; the last word was at %s", again.View().AsOf, err, later)
+		t.Errorf("stored AsOf = %s, %v; want the last contact at %s", again.View().AsOf, err, later)
 	}
 }
 
 // TestDoubtDoesNotQueue: a sign of life that is on its way already, with all
-// its time, does not hold up the question whether the master lives.
+// its time, does not delay the check of whether the master is alive.
 func TestDoubtDoesNotQueue(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)

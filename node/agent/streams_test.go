@@ -79,8 +79,8 @@ func logs(container string, tail int, follow bool) streamproto.StreamRequest {
 	return streamproto.StreamRequest{Logs: &streamproto.LogRequest{Container: container, Tail: tail, Follow: follow}}
 }
 
-// TestStreams asks a board for all that can be asked, as its operator does.
-func TestStreams(t *testing.T) {
+// TestStreamsReturnOutputAndStatus asks a board for all that can be asked, as its operator does.
+func TestStreamsReturnOutputAndStatus(t *testing.T) {
 	b := newBoard(t, func(o *Options) { o.Streams = talker{} })
 	b.start()
 	for name, x := range map[string]struct {

@@ -135,7 +135,7 @@ func TestAdviceListsAppsThatStayUnhealthy(t *testing.T) {
 		}
 		got := slices.DeleteFunc(st.Advice, func(line string) bool { return strings.Contains(line, "one master and no failover") })
 		if strings.Join(got, "\n") != try.want {
-			t.Errorf("%s: %q, not %q", what, got, try.want)
+			t.Errorf("%s: %q, want %q", what, got, try.want)
 		}
 	}
 }

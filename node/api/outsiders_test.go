@@ -19,7 +19,7 @@ func TestStoreErrorsHaveTheirKind(t *testing.T) {
 		topology.ErrIdentityInUse: api.KindConflict, topology.ErrClusterFull: api.KindConflict, topology.ErrTooOften: api.KindTooMany, topology.ErrNeeded: api.KindConflict,
 	} {
 		if got := api.Classify(fmt.Errorf("do it: %w", err)).Kind; got != want {
-			t.Errorf("%v is %s, not %s", err, got, want)
+			t.Errorf("%v is %s, want %s", err, got, want)
 		}
 	}
 }

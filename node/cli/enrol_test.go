@@ -356,7 +356,7 @@ func TestWhereTheTokenComesFrom(t *testing.T) {
 	}
 }
 
-func TestCheck(t *testing.T) {
+func TestCheckPrintsVerdictAndFixes(t *testing.T) {
 	b := newBench(t)
 	b.want(5, b.do(t.Context(), "check", "--master", "10.0.0.1"), "memory_cgroup: add cgroup_enable=memory (then reboot)", "", "check 10.0.0.1 false")
 	if !strings.Contains(b.out.String(), "cannot join yet") || !strings.Contains(b.out.String(), "--fix` to apply the safe fixes") {

@@ -63,7 +63,7 @@ func TestIslandIsShown(t *testing.T) {
 	rows := strings.Split(list.String(), "\n")
 	for i, want := range []string{"NAME ROLE STATUS REACHED PLAN REASONS", "board1 master Ready no -", "board2 sub Ready - 104", "board3 sub Ready yes 90"} {
 		if got := strings.Join(strings.Fields(rows[i]), " "); !strings.HasPrefix(got, want) {
-			t.Errorf("row %d is %q, not %q", i, got, want)
+			t.Errorf("row %d is %q, want %q", i, got, want)
 		}
 	}
 

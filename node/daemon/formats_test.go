@@ -188,7 +188,7 @@ func TestNewFieldRequiresItsFormat(t *testing.T) {
 			continue // not of an app
 		}
 		if got := app.Requires().Format; got < format {
-			t.Errorf("an app with %s requires format %d, not %d: it needs a line in workload/format.go, or 0 in %s if it does no harm that an older node drops it", name, got, format, formatsFile)
+			t.Errorf("an app with %s requires format %d, want %d: it needs a line in workload/format.go, or 0 in %s if it does no harm that an older node drops it", name, got, format, formatsFile)
 		}
 	}
 }

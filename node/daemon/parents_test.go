@@ -183,7 +183,7 @@ func TestRestoredParentKeepsAChildsChanges(t *testing.T) {
 		app, err := there.App(bounded(t), name)
 		ok(t, err)
 		if got := app.Value.Spec.Services[0].Spec.Env["VALUE"]; got != want {
-			t.Errorf("the child has %s with %s, not %s", name, got, want)
+			t.Errorf("the child has %s with %s, want %s", name, got, want)
 		}
 	}
 	deploy("removed", "1")

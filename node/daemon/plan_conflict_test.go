@@ -50,7 +50,7 @@ func waitRunning(t testing.TB, n *nodetest.Node, apps ...string) map[string]time
 		got = running(t, n)
 		for _, app := range apps {
 			if _, ok := got[app]; !ok || len(got) != len(apps) {
-				return fmt.Errorf("it is %v, not %v", got, apps)
+				return fmt.Errorf("it is %v, want %v", got, apps)
 			}
 		}
 		return n.Err()
@@ -135,7 +135,7 @@ func TestNodesKeepNewerPlansAfterARestore(t *testing.T) {
 	}
 	ok(t, fresh.API().AcknowledgeAlert(bounded(t), "UnknownNode-"+newcomer.ID))
 
-	// On one node the masters' plan counts, at an administrator's word.
+	// On one node the masters' plan applies, because an administrator chooses it.
 	plan = waitPlan(t, fresh, subs[0], true, 1, 1)
 	_, err = fresh.API().PatchNode(bounded(t), subs[0].Name, api.NodePatch{Supersedes: new(plan.Applied + 1)})
 	refused(t, err, api.KindConflict, "")

@@ -267,7 +267,7 @@ func TestOperatorIsNotRoot(t *testing.T) {
 		return nil
 	})
 	if !errors.Is(err, errEnough) || !strings.Contains(all, "shop") || strings.Contains(all, "blog") || strings.Contains(all, "system") {
-		t.Errorf("who is limited to shop sees %s: %v", all, err)
+		t.Errorf("a user limited to shop sees %s (%v), want only shop", all, err)
 	}
 	logs := func(ctx context.Context, app string) error {
 		_, err := limited.Do(ctx, http.MethodGet, fmt.Sprintf("/api/v1/nodes/%s/containers/%s/logs", c.Master().Name, containers[app]), nil, nil)

@@ -118,7 +118,7 @@ func (b *board) attach() {
 // refused tries to attach and returns why that failed.
 func (b *board) refused() error {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	hold := make(chan struct{})
 	defer close(hold)
@@ -135,7 +135,7 @@ func (b *board) refused() error {
 // await skips notices until one is what the test waits for.
 func (b *board) await(what string, ok func(workload.Notice) bool) workload.Notice {
 	b.t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(testTimeout)
 	for {
 		select {
 		case n := <-b.notices:
@@ -145,7 +145,7 @@ func (b *board) await(what string, ok func(workload.Notice) bool) workload.Notic
 		case err := <-b.ended:
 			b.t.Fatalf("the session of %s ended before %s came: %v", b.name, what, err)
 		case <-deadline:
-			b.t.Fatalf("%s did not reach %s within %s", what, b.name, patience)
+			b.t.Fatalf("%s did not reach %s within %s", what, b.name, testTimeout)
 		}
 	}
 }
@@ -156,7 +156,7 @@ func (b *board) detach() {
 	b.unplug()
 	select {
 	case <-b.ended:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		b.t.Fatalf("the session of %s did not end", b.name)
 	}
 }

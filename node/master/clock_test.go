@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/workload/backuprecord"
 )
 
-// How long ago a node was heard does not depend on
+// The time since a node's last contact does not depend on
 // what the wall clock does meanwhile: a clock that is set back must not make an
 // old sign of life a fresh one for other masters.
 func TestHeartbeatAgeIgnoresClockSteps(t *testing.T) {
@@ -20,7 +20,7 @@ func TestHeartbeatAgeIgnoresClockSteps(t *testing.T) {
 		before := c.presence(b.id).HeardAgo
 		c.wall.advance(step)
 		if p := c.presence(b.id); !p.Heard || p.HeardAgo < before || p.HeardAgo > time.Minute {
-			t.Errorf("after a step of %s: heard %s ago, before it %s", step, p.HeardAgo, before)
+			t.Errorf("after a clock step of %s: HeardAgo = %s, want between %s and a minute", step, p.HeardAgo, before)
 		}
 	}
 }

@@ -109,7 +109,7 @@ func TestEmptyStorePreventsTheStart(t *testing.T) {
 	c := newCluster(t, nil)
 	c.store = storetest.New(t)
 	m := must[*Master](t)(New(c.options(nil)))
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	if err := m.Run(ctx); err == nil || !strings.Contains(err.Error(), "store is empty") || !strings.Contains(err.Error(), "c-1") {
 		t.Errorf("it ends with %v", err)

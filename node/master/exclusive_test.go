@@ -137,7 +137,7 @@ func TestShorterLeaseWaitsForTheLongerOne(t *testing.T) {
 	holds := func(reply, stored time.Duration) {
 		t.Helper()
 		if r := b.beat(); r.Lease != reply {
-			t.Errorf("it may go by %s, not %s", r.Lease, reply)
+			t.Errorf("lease = %s, want %s", r.Lease, reply)
 		}
 		if r, _ := c.leases.Get(b.id); r.Value.TTL != int(stored.Seconds()) {
 			t.Errorf("its lease is %d s, not %s", r.Value.TTL, stored)

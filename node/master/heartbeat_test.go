@@ -328,7 +328,7 @@ func TestRecordKeepsTheReportedFormat(t *testing.T) {
 	format := func(when string, want int) {
 		t.Helper()
 		if got := c.node(b.id).Format; got != want {
-			t.Errorf("%s its format is %d, not %d", when, got, want)
+			t.Errorf("%s its format is %d, want %d", when, got, want)
 		}
 	}
 	format("registered", 1)
@@ -343,7 +343,7 @@ func TestRecordKeepsTheReportedFormat(t *testing.T) {
 }
 
 // A node whose piccolo does not know what the apps have becomes no master,
-// neither by a person's word nor by its own.
+// neither at a user's request nor at its own.
 func TestOutdatedNodeCannotBecomeAMaster(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)

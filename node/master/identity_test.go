@@ -81,7 +81,7 @@ func TestNodeContinuesOnAnotherBoard(t *testing.T) {
 	if n := c.node(old.id); n.MachineID != "m-spare" || n.IP != "10.0.0.9" {
 		t.Errorf("the record is old: %+v", n)
 	}
-	c.waitHeard("BoardReplaced kitchen")
+	c.waitForEvent("BoardReplaced kitchen")
 	if err := old.refused(); !errors.Is(err, topology.ErrIdentityInUse) {
 		t.Errorf("the old board, which is back: %v", err)
 	}

@@ -120,7 +120,7 @@ func TestRemovedSlowNodeGetsNoNewKey(t *testing.T) {
 	goes.mu.Unlock()
 	select {
 	case <-goes.ended:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("its session is still open")
 	}
 	for _, r := range goes.rings() {

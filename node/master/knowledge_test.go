@@ -89,7 +89,7 @@ func TestPlanFromAnotherMasterIsNotOverwritten(t *testing.T) {
 	b.applyPlans()
 	newer := b.hello.AppliedRevision
 	if p, _ := late.plans.Get(b.id); p.Revision != older {
-		t.Fatalf("its mirror has plan %d, not %d", p.Revision, older)
+		t.Fatalf("its mirror has plan %d, want %d", p.Revision, older)
 	}
 	late.fresh = mirror.NewFreshness(c.store, late.alerts) // which stays as it is
 	gone, cancel := context.WithCancel(t.Context())
@@ -100,7 +100,7 @@ func TestPlanFromAnotherMasterIsNotOverwritten(t *testing.T) {
 	late.fresh = mirror.NewFreshness(c.store, frozen{late.plans, sync.OnceFunc(func() { t.Cleanup(follow()) })})
 	for applied, want := range map[int64]int64{newer: newer, newer + 1000: 0, older: older} {
 		if known, err := late.knownRevision(t.Context(), b.id, applied); err != nil || known != want {
-			t.Errorf("plan %d counts as %d, not %d: %v", applied, known, want, err)
+			t.Errorf("plan %d counts as %d, want %d: %v", applied, known, want, err)
 		}
 	}
 }

@@ -25,7 +25,7 @@ import (
 
 func TestMain(m *testing.M) { storetest.VerifyMain(m) }
 
-const patience = runtest.Patience
+const testTimeout = runtest.Patience
 
 func eventually(t testing.TB, what string, problem func() string) {
 	t.Helper()
@@ -242,8 +242,8 @@ func (c *cluster) run(m *Master) (stop func()) {
 	stop = runtest.Run(c.t, "the control plane", m.Run)
 	select {
 	case <-m.Ready():
-	case <-time.After(patience):
-		c.t.Fatalf("the control plane is not ready after %s", patience)
+	case <-time.After(testTimeout):
+		c.t.Fatalf("the control plane is not ready after %s", testTimeout)
 	}
 	return stop
 }

@@ -12,8 +12,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// waitHeard waits for an event: watchers are notified of a change after it can be read.
-func (c *cluster) waitHeard(event string) {
+// waitForEvent waits for an event: watchers are notified of a change after it can be read.
+func (c *cluster) waitForEvent(event string) {
 	c.t.Helper()
 	runtest.Until(c.t, "the event "+event, func() bool { return c.watchers.heard(event) })
 }
@@ -40,7 +40,7 @@ func TestNodeIsLostWhenItsProcessDies(t *testing.T) {
 	if writes := c.revision() - before; writes != 1 {
 		t.Errorf("the loss of a node was %d writes", writes)
 	}
-	c.waitHeard("NodeStatus kitchen NotReady: Unreachable")
+	c.waitForEvent("NodeStatus kitchen NotReady: Unreachable")
 	c.mesh.lose(b.id, nil)
 	b.hello.Instance = "run-2"
 	b.attach()

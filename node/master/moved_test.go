@@ -31,7 +31,7 @@ func TestMembershipFollowsAMovedMaster(t *testing.T) {
 	at("10.0.0.1") // where its record was made
 	c.change(c.self, func(n *topology.Node) { n.IP = "10.0.0.9" })
 	at("10.0.0.9")
-	c.waitHeard("MasterMoved main address changed to 10.0.0.9:7443 (was 10.0.0.1)")
+	c.waitForEvent("MasterMoved main address changed to 10.0.0.9:7443 (was 10.0.0.1)")
 	c.watchers.mu.Lock()
 	defer c.watchers.mu.Unlock()
 	if all := strings.Join(c.watchers.lines, "\n"); strings.Count(all, "10.0.0.9") != 1 {

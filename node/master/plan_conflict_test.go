@@ -171,7 +171,7 @@ func TestNewEpochDelaysExclusiveInstances(t *testing.T) {
 }
 
 // If a node has a certificate but no record, both the node and the administrator are notified.
-func TestStrangerWithACertificateIsReported(t *testing.T) {
+func TestUnknownCertifiedNodeIsReported(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	stranger := newBoard(t, c, "stranger")

@@ -159,7 +159,7 @@ func TestRepeatedAlertIsOneRecord(t *testing.T) {
 	if r, _ := c.alerts.Get("Test-" + b.id); !r.Value.RaisedAt.Equal(first.Value.RaisedAt) || r.Value.NodeName != "kitchen" {
 		t.Errorf("with other words it is another alert: %+v", r.Value)
 	}
-	if c.waitHeard("Alert kitchen first"); c.watchers.heard("Alert kitchen second") {
+	if c.waitForEvent("Alert kitchen first"); c.watchers.heard("Alert kitchen second") {
 		t.Error("the log has it twice")
 	}
 	r := b.report()

@@ -254,6 +254,6 @@ func TestRenewalNeedsTheNodesOwnKey(t *testing.T) {
 		t.Errorf("a certificate for another key: %v", err)
 	}
 	if _, _, err := c.Renew(t.Context(), b.connection, other.id, must[[]byte](t)(other.key.CSR())); !errors.Is(err, store.ErrNotFound) {
-		t.Errorf("a certificate for a stranger: %v", err)
+		t.Errorf("certificate for an unknown node: got %v, want a refusal", err)
 	}
 }

@@ -45,7 +45,7 @@ func TestRemovedNodeIsNotifiedAndRefused(t *testing.T) {
 	if _, err := c.SignalNode(t.Context(), b.id, topology.SignalRemove, "admin"); err == nil {
 		t.Error("it was removed twice")
 	}
-	c.waitHeard("NodeRemoved kitchen")
+	c.waitForEvent("NodeRemoved kitchen")
 	// The name is free again, for another key.
 	c.join("kitchen")
 }
@@ -88,7 +88,7 @@ func TestSubCanLeaveButTheOnlyMasterCannot(t *testing.T) {
 		if !errors.Is(err, topology.ErrRemoved) {
 			t.Errorf("its session ended with %v", err)
 		}
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Error("its session stays")
 	}
 	runtest.Until(t, "its containers go", func() bool {

@@ -31,7 +31,7 @@ func TestNewNodeIsReadyOnceItAppliesItsPlan(t *testing.T) {
 	if n.AppliedRevision != n.PlanRevision || n.PlanRevision == 0 || n.LastHeartbeat == nil || n.Usage == nil || n.Usage.Load1 != 0.5 {
 		t.Errorf("what is only in memory: %+v", n)
 	}
-	c.waitHeard("NodeStatus kitchen Ready")
+	c.waitForEvent("NodeStatus kitchen Ready")
 	list := c.Containers(b.id)
 	if len(list) != 1 || list[0].NodeName != "kitchen" || len(c.Containers("")) != 1 || len(c.Containers("n-other")) != 0 {
 		t.Errorf("containers: %+v", list)
@@ -79,7 +79,7 @@ func TestLateNodeRecoversOnlyOnceConfigured(t *testing.T) {
 	c.waitStatus(b.id, topology.StatusNotReady, topology.ReasonReadinessFailed)
 	b.beat()
 	if n := c.node(b.id); n.Status != topology.StatusNotReady {
-		t.Errorf("its own word was forgotten: it is %s", n.Status)
+		t.Errorf("node is %s, want not ready, as it reported", n.Status)
 	}
 	b.sendReport()
 	c.waitStatus(b.id, topology.StatusReady)
@@ -171,7 +171,7 @@ func TestNewerSessionOfTheSameRunReplacesTheOlder(t *testing.T) {
 		if !errors.Is(err, sessions.ErrReplaced) {
 			t.Errorf("the older session ended with %v", err)
 		}
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("the older session stays")
 	}
 	unplug()
@@ -240,9 +240,9 @@ func TestBoardReplacesItsSessionAfterAPowerCut(t *testing.T) {
 	c.waitStatus(b.id, topology.StatusReady)
 }
 
-// TestStrangersAreRefused, and what they say is written nowhere. In a history that
-// has lost something they may be nodes: see TestStrangerWithACertificateIsReported.
-func TestStrangersAreRefused(t *testing.T) {
+// TestUnknownNodesAreRefused, and what they say is written nowhere. In a history that
+// has lost something they may be nodes: see TestUnknownCertifiedNodeIsReported.
+func TestUnknownNodesAreRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := newBoard(t, c, "stranger")
@@ -259,7 +259,7 @@ func TestStrangersAreRefused(t *testing.T) {
 		}
 	}
 	if c.revision() != before {
-		t.Error("a stranger's words were written")
+		t.Error("data from an unknown node was stored")
 	}
 }
 

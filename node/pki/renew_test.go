@@ -115,7 +115,7 @@ func TestRenewsAtTwoThirds(t *testing.T) {
 					t.Errorf("%d renewals by 70 %% of the life", n)
 				}
 				if n := r.pass(6 * life); n < 8 || n > 11 {
-					t.Errorf("%d renewals in six lives, want about 9", n)
+					t.Errorf("%d renewals in six lifetimes, want about 9", n)
 				}
 				back, err := LoadIdentity(r.source.identity.dir)
 				if err != nil || !back.Certificate().Equal(r.source.Current()) {

@@ -94,7 +94,7 @@ func TestMenuOfEachRole(t *testing.T) {
 		t.Run(string(role), func(t *testing.T) {
 			b := c.with(t).as(role)
 			if got := eval[string](b, `[...document.querySelectorAll('nav a')].map((a) => a.innerText.match(/\w+/)).join(' ')`); got != want {
-				t.Errorf("the menu is %q, not %q", got, want)
+				t.Errorf("the menu is %q, want %q", got, want)
 			}
 			b.open("#/nodes/" + c.names[0])
 			if role == auth.RoleMetrics {

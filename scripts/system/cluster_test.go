@@ -300,7 +300,7 @@ func (c *cluster) seen(from, of *lab.Board, want string) {
 			return err
 		}
 		if got := state(n.Value); got != want {
-			return fmt.Errorf("it is %s, not %s; its console ends:\n%s\nand that of %s:\n%s", got, want, tail(of.Console(), 15), from.Name, tail(from.Console(), 25))
+			return fmt.Errorf("it is %s, want %s; its console ends:\n%s\nand that of %s:\n%s", got, want, tail(of.Console(), 15), from.Name, tail(from.Console(), 25))
 		}
 		return nil
 	})

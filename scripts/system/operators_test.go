@@ -128,7 +128,7 @@ func TestOperators(t *testing.T) {
 	c.awaitMessage(o.hook, ready, `"state":"resolved"`)
 	for text, want := range map[string]int{`"kind":"Rule/few"`: 1, `"kind":"NodeLost"`: 2} {
 		if got := count(o.hook, text); got != want {
-			t.Errorf("%d messages have %s, not %d:\n%s", got, text, want, strings.Join(o.hook.All(), ""))
+			t.Errorf("%d messages have %s, want %d:\n%s", got, text, want, strings.Join(o.hook.All(), ""))
 		}
 	}
 	c.allLinesArrive(o, 2*time.Minute)

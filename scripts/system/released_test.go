@@ -381,7 +381,7 @@ func lacks(path string, want, got any, ignored []string) error {
 		}
 	default:
 		if !reflect.DeepEqual(want, got) {
-			return fmt.Errorf("%s is %v, not %v", path, got, want)
+			return fmt.Errorf("%s is %v, want %v", path, got, want)
 		}
 	}
 	return nil

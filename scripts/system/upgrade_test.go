@@ -133,7 +133,7 @@ func (f *fleet) upgradeIs(through *lab.Board, want upgradeplan.UpgradeState) (u 
 			return err
 		}
 		if u.State == upgradeplan.UpgradeStopped || u.State == upgradeplan.UpgradeDone {
-			f.t.Fatalf("the upgrade is %s, not %s: %+v", u.State, want, u)
+			f.t.Fatalf("the upgrade is %s, want %s: %+v", u.State, want, u)
 		}
 		return fmt.Errorf("it is %+v", u)
 	})

@@ -105,7 +105,7 @@ func TestSignalsOnTime(t *testing.T) {
 	w := &state{}
 	w.update(Lease{Until: time.Second})
 	if _, over := w.step(2 * time.Second); over {
-		t.Error("it ends while its daemon lives")
+		t.Error("the fencer exited while its daemon was running")
 	}
 	w.held = false
 	if _, over := w.step(2 * time.Second); !over {

@@ -35,7 +35,7 @@ type engine struct {
 	// made and gone count the containers, by name.
 	made, gone map[string]int
 	notify     func(podman.Snapshot)
-	suspected  func() // is called when an image is to be looked at
+	suspected  func() // is called when an image needs checking
 	address    string // of the machine
 	// spoilt: every container is damaged when it is made. stubborn: a start is finished
 	// also for who has gone.

@@ -152,7 +152,7 @@ func TestPreStartIsStoppedAndFenced(t *testing.T) {
 	})
 }
 
-func TestPostStart(t *testing.T) {
+func TestInstanceWaitsForPostStartHooks(t *testing.T) {
 	run(t, func(r *rig) {
 		web := instance("web", func(i *workload.Instance) { i.Spec.PostStart = hooks("register", "warm") })
 		r.engine.edit(func() { r.engine.lives["warm"] = life{runs: time.Minute} })
@@ -188,7 +188,7 @@ func TestPostStart(t *testing.T) {
 	})
 }
 
-func TestPreStop(t *testing.T) {
+func TestPreStopIsBoundByGracePeriod(t *testing.T) {
 	run(t, func(r *rig) {
 		reported := make(chan string, 2)
 		r.opts.HookFailed = func(_ workload.Instance, why workload.Text) { reported <- why.Plain }

@@ -32,7 +32,7 @@ func TestKillContainerSparesAReusedPID(t *testing.T) {
 	select {
 	case <-ended:
 	case <-time.After(30 * time.Second):
-		t.Fatal("it lives")
+		t.Fatal("the process is still running after 30 s")
 	}
 	if err := killContainer(podman.Container{ID: "/", PID: sleep.Process.Pid}); err != nil {
 		t.Errorf("one that has gone: %v", err)

@@ -67,7 +67,7 @@ func TestExclusiveAcrossTheDaemonsEnd(t *testing.T) {
 		r.applyPlan(i, other)
 		r.after(5 * time.Second)
 		if runs() {
-			t.Error("it runs before a master was heard")
+			t.Error("the instance runs before any contact with a master")
 		}
 		r.ack(30 * time.Second)
 		r.after(5 * time.Second)
@@ -222,7 +222,7 @@ func (g *fakeGuard) Close() {
 	g.closed = true
 }
 
-// heard are all words so far.
+// heard returns all leases received so far.
 func (g *fakeGuard) heard() []fencer.Lease {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -252,7 +252,7 @@ func TestFencerIsUpdatedBeforeStart(t *testing.T) {
 		r.want("motor", workload.StateRunning, "")
 		ctr := r.engine.find(i.ID)
 		if w := g.heard()[0]; len(w.Targets) != 1 || w.Targets[0] != (fencer.Target{Container: ctr.ID, Grace: time.Duration(i.Spec.StopGrace), Signal: "INT"}) || !ctr.StartedAt.After(r.from) {
-			t.Errorf("the first word is %+v", w)
+			t.Errorf("first lease = %+v, want only the new container, with its grace period and signal", w)
 		}
 		before := g.heard()
 		r.ack(2 * time.Hour)
@@ -262,7 +262,7 @@ func TestFencerIsUpdatedBeforeStart(t *testing.T) {
 		}
 		r.stop()
 		if last := g.last(); len(last.Targets) != 0 || !g.closed {
-			t.Errorf("the last word is %+v", last)
+			t.Errorf("last lease = %+v, want no targets and a closed guard", last)
 		}
 		r.start()
 		r.after(time.Second)

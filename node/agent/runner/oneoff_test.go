@@ -33,7 +33,7 @@ func (r *rig) runOnce(ctx context.Context, service string) (podman.Container, <-
 	return <-started, done
 }
 
-func TestOneOff(t *testing.T) {
+func TestOneOffRunsBesideItsService(t *testing.T) {
 	run(t, func(r *rig) {
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()

@@ -114,7 +114,7 @@ func dialAgent(t testing.TB, m *server) (*client.Agent, string) {
 }
 
 func limited(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -285,7 +285,7 @@ func TestPingResetsSilence(t *testing.T) {
 	must(t, err1(a.Register(limited(t), m.board.Identity, m.board.Registration())))
 	tick := time.NewTicker(api.SignOfLife / 20)
 	defer tick.Stop()
-	end := time.After(patience + 2*api.SignOfLife)
+	end := time.After(testTimeout + 2*api.SignOfLife)
 	for longest := a.Silence(); ; {
 		select {
 		case <-tick.C:

@@ -117,7 +117,7 @@ func TestExecRelaysIOAndExitCode(t *testing.T) {
 	}
 	c.WantAudit("admin containers:exec exec shop/web/1: cat: ok")
 	// Without an end of its input the command would wait for ever.
-	late, stop := context.WithTimeout(t.Context(), patience)
+	late, stop := context.WithTimeout(t.Context(), testTimeout)
 	defer stop()
 	_, err = conn.Exec(late, "board", r, client.Terminal{Stdin: halfReader{strings.NewReader("typed")}, Stdout: &out, Stderr: &errs})
 	isError(t, err, api.KindInvalid, "read standard input: the cable is out")
@@ -139,7 +139,7 @@ func TestExecRelaysIOAndExitCode(t *testing.T) {
 		if err == nil {
 			t.Error("it ended well")
 		}
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Error("it goes on without a credential")
 	}
 	isError(t, second(conn.Exec(t.Context(), "board", r, client.Terminal{})), api.KindUnauthenticated, "")
@@ -188,7 +188,7 @@ func (f writerFunc) Write(b []byte) (int, error) { f(b); return len(b), nil }
 // TestExecIsGivenUp while the server has not answered yet.
 func TestExecIsGivenUp(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	c := newHTTP(t, client.HTTPOptions{Timeout: 2 * patience, Socket: fake(t, func(_ http.ResponseWriter, r *http.Request) {
+	c := newHTTP(t, client.HTTPOptions{Timeout: 2 * testTimeout, Socket: fake(t, func(_ http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body) // only then the server sees the client go
 		cancel()
 		<-r.Context().Done()
@@ -202,7 +202,7 @@ func TestExecIsGivenUp(t *testing.T) {
 		if !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Error("it goes on waiting")
 	}
 }

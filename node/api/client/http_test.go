@@ -30,8 +30,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// patience is how long a test waits for what must come.
-const patience = time.Minute
+// testTimeout is how long a test waits for what must come.
+const testTimeout = time.Minute
 
 func must(t testing.TB, err error) {
 	t.Helper()
@@ -72,7 +72,7 @@ func TestEveryCallSucceeds(t *testing.T) {
 		"TLS":    admin(t, c, s),
 	} {
 		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()
 			st, err := x.Status(ctx)
 			if err != nil || st.Value.Cluster.Name == "" || st.Value.Running != 1 || st.AsOf != nil {
@@ -302,7 +302,7 @@ func TestOnlySafeRequestsRepeat(t *testing.T) {
 	} {
 		for name, send := range requests {
 			var asked atomic.Int32
-			c := newHTTP(t, client.HTTPOptions{Timeout: patience, Socket: fake(t, func(w http.ResponseWriter, _ *http.Request) {
+			c := newHTTP(t, client.HTTPOptions{Timeout: testTimeout, Socket: fake(t, func(w http.ResponseWriter, _ *http.Request) {
 				if asked.Add(1) == 1 {
 					x.fail(w)
 				} else {
@@ -325,7 +325,7 @@ func TestOnlySafeRequestsRepeat(t *testing.T) {
 func TestUnknownOutcomeIsKept(t *testing.T) {
 	t.Parallel()
 	var deploys atomic.Int32
-	c := newHTTP(t, client.HTTPOptions{Timeout: patience, Socket: fake(t, func(w http.ResponseWriter, r *http.Request) {
+	c := newHTTP(t, client.HTTPOptions{Timeout: testTimeout, Socket: fake(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPut && deploys.Add(1) == 1 {
 			panic(http.ErrAbortHandler)
 		}

@@ -46,7 +46,7 @@ func (w *watching) next() feed.Change {
 		return c
 	case err := <-w.ended:
 		w.t.Fatalf("the watch ended: %v", err)
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		w.t.Fatal("nothing came")
 	}
 	return feed.Change{}
@@ -57,7 +57,7 @@ func (w *watching) end() error {
 	select {
 	case err := <-w.ended:
 		return err
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		w.t.Fatal("the watch did not end")
 	}
 	return nil

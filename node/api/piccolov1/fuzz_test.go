@@ -46,7 +46,7 @@ func steady[T, M any, P message[M]](t *testing.T, b []byte, from func(T) P, to f
 	}
 }
 
-// FuzzRegistration is the one message that strangers may send.
+// FuzzRegistration is the one message that unauthenticated clients may send.
 func FuzzRegistration(f *testing.F) {
 	seed(f, registrations, FromRegistration)
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -31,10 +31,10 @@ func TestSlowHeadIsCut(t *testing.T) {
 		t.Errorf("the connection was not ended by the server: %q, %v", text, err)
 	}
 	// A client that says nothing at all does not even get through the handshake.
-	raw, err := net.DialTimeout("tcp", s.Addr().String(), patience)
+	raw, err := net.DialTimeout("tcp", s.Addr().String(), testTimeout)
 	must(t, err)
 	defer raw.Close()
-	_ = raw.SetDeadline(time.Now().Add(patience))
+	_ = raw.SetDeadline(time.Now().Add(testTimeout))
 	if _, err := io.ReadAll(raw); err != nil {
 		t.Errorf("the silent connection was not ended by the server: %v", err)
 	}
@@ -88,7 +88,7 @@ func TestHugeHeadIsRefused(t *testing.T) {
 	s, _, _ := c.Serve()
 	forBoth(t, func(t *testing.T, http2 bool) {
 		x := tlsCaller(t, c, s, nil, http2)
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		res, err := x.do(ctx, "GET", "/healthz", "", header("X-Huge", strings.Repeat("x", 200<<10)))
 		if err == nil && res.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
@@ -106,17 +106,17 @@ func TestConnectionsPerAddress(t *testing.T) {
 	s, _, _ := c.Serve(func(o *rest.Options) { o.MaxConnectionsPerIP = 2 })
 	first := rawTLS(t, c, s)
 	rawTLS(t, c, s)
-	third, err := net.DialTimeout("tcp", s.Addr().String(), patience)
+	third, err := net.DialTimeout("tcp", s.Addr().String(), testTimeout)
 	must(t, err)
 	defer third.Close()
-	_ = third.SetDeadline(time.Now().Add(patience))
+	_ = third.SetDeadline(time.Now().Add(testTimeout))
 	if n, err := third.Read(make([]byte, 1)); n != 0 || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the third connection was served: %d bytes, %v", n, err)
 	}
 	must(t, first.Close())
 	eventually(t, func() string {
 		x := tlsCaller(t, c, s, nil, true)
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		res, err := x.do(ctx, "GET", "/healthz", "")
 		if err != nil {
@@ -127,9 +127,9 @@ func TestConnectionsPerAddress(t *testing.T) {
 	})
 }
 
-// TestConnectionsOfStrangers do not keep anybody out: the oldest makes room, and a
+// TestAnonymousConnectionsAreEvicted do not keep anybody out: the oldest makes room, and a
 // node's never does.
-func TestConnectionsOfStrangers(t *testing.T) {
+func TestAnonymousConnectionsAreEvicted(t *testing.T) {
 	t.Parallel()
 	forBoth(t, func(t *testing.T, http2 bool) {
 		c := start(t)

@@ -44,7 +44,7 @@ func TestSilentCallTimesOut(t *testing.T) {
 		select {
 		case err := <-read:
 			return err
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Fatalf("%s: the call is still open", what)
 			return nil
 		}

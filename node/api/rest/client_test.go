@@ -18,8 +18,8 @@ import (
 	"piccolo.io/piccolo/node/pki"
 )
 
-// patience is how long a test waits for what must come.
-const patience = time.Minute
+// testTimeout is how long a test waits for what must come.
+const testTimeout = time.Minute
 
 // caller makes requests to a running server.
 type caller struct {
@@ -80,7 +80,7 @@ func (x *caller) do(ctx context.Context, method, path, body string, change ...fu
 
 func (x *caller) ask(method, path, body string, change ...func(*http.Request)) *http.Response {
 	x.t.Helper()
-	ctx, cancel := context.WithTimeout(x.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(x.t.Context(), testTimeout)
 	x.t.Cleanup(cancel)
 	res, err := x.do(ctx, method, path, body, change...)
 	if err != nil {
@@ -95,11 +95,11 @@ func rawTLS(t testing.TB, c *cluster, s *rest.Server) net.Conn {
 	t.Helper()
 	config := c.ClientTLS(nil)
 	config.NextProtos = []string{"http/1.1"}
-	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: patience}, "tcp", s.Addr().String(), config)
+	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: testTimeout}, "tcp", s.Addr().String(), config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(testTimeout))
 	t.Cleanup(func() { _ = conn.Close() })
 	return conn
 }
@@ -159,7 +159,7 @@ func next(t testing.TB, ch <-chan message) message {
 			case !m.comment:
 				return m
 			}
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Fatal("nothing came")
 		}
 	}

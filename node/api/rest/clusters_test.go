@@ -108,7 +108,7 @@ func TestStreamOfAChildEndsWithTheCredential(t *testing.T) {
 	c.RevokeToken()
 	select {
 	case <-child.ended:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Error("the stream outlives the token")
 	}
 }

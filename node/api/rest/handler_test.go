@@ -153,9 +153,9 @@ func (u unread) Read([]byte) (int, error) {
 	return 0, io.EOF
 }
 
-// TestStrangersAreNotRead: who shows no credential is refused before its body is
+// TestAnonymousBodiesAreNotRead: who shows no credential is refused before its body is
 // read, wherever one is needed.
-func TestStrangersAreNotRead(t *testing.T) {
+func TestAnonymousBodiesAreNotRead(t *testing.T) {
 	t.Parallel()
 	c := start(t, daemon.Features)
 	h := c.Handler()

@@ -108,7 +108,7 @@ func asUser(t *testing.T, uid int, socket, path string) *http.Response {
 		t.FailNow()
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(testTimeout))
 	fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n", path)
 	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	must(t, err)
@@ -180,7 +180,7 @@ func TestPlainHTTPGetsAReadableAnswer(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	s, _, _ := c.Serve()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	r, _ := http.NewRequestWithContext(ctx, "GET", "http://"+s.Addr().String()+"/api/v1/nodes", nil)
 	res, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(r)

@@ -89,7 +89,7 @@ func TestWatchHasHeartbeats(t *testing.T) {
 			if m.comment {
 				n++
 			}
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Fatal("no heartbeat came")
 		}
 	}

@@ -30,7 +30,7 @@ import (
 
 func TestMain(m *testing.M) { storetest.Main(m) }
 
-const patience = 30 * time.Second
+const testTimeout = 30 * time.Second
 
 // server is a master with the sub "board", which has joined but does not run.
 type server struct {
@@ -90,7 +90,7 @@ func connect(t testing.TB, m *server, node *featuretest.Node) *grpc.ClientConn {
 }
 
 func bounded(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -195,9 +195,9 @@ func TestTLSKeyIdentifiesCaller(t *testing.T) {
 	}
 }
 
-// TestStrangersAreNotRead checks that messages from a client without a certificate are not buffered, except for a
+// TestAnonymousMessagesAreNotRead checks that messages from a client without a certificate are not buffered, except for a
 // registration of bounded size.
-func TestStrangersAreNotRead(t *testing.T) {
+func TestAnonymousMessagesAreNotRead(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	stranger := dial(t, m, nil)
@@ -297,7 +297,7 @@ func TestGarbageIsRefused(t *testing.T) {
 	config := m.ClientTLS(m.board)
 	transport := &http.Transport{TLSClientConfig: config, ForceAttemptHTTP2: true}
 	defer transport.CloseIdleConnections()
-	client := &http.Client{Transport: transport, Timeout: patience}
+	client := &http.Client{Transport: transport, Timeout: testTimeout}
 	post := func(method, kind string, body []byte) string {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://"+m.address+method, bytes.NewReader(body))
 		if err != nil {

@@ -60,7 +60,7 @@ func TestTopologyRefusals(t *testing.T) {
 		wanted := topology.ClusterTopology{Name: "changed", Type: topology.ClusterType(tc.kind), ParentCluster: tc.parent, Config: topology.DefaultConfig()}
 		_, err := piccolov1.NewTopologyServiceClient(connect(t, m, tc.node)).UpdateTopology(tc.ctx, &piccolov1.UpdateTopologyRequest{Topology: piccolov1.FromTopology(wanted)})
 		if status.Code(err) != tc.code || !strings.Contains(err.Error(), tc.says) || m.Master.Topology().Name == "changed" {
-			t.Errorf("%s: %v, not %s with %q", tc.name, err, tc.code, tc.says)
+			t.Errorf("%s: %v, want %s with %q", tc.name, err, tc.code, tc.says)
 		}
 	}
 	if _, err := piccolov1.NewTopologyServiceClient(connect(t, m, nil)).UpdateTopology(admin, &piccolov1.UpdateTopologyRequest{}); !strings.Contains(status.Convert(err).Message(), "config is missing") {

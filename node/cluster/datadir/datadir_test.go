@@ -114,7 +114,7 @@ func TestUnwrittenEpochIsSavedWithTheNextChange(t *testing.T) {
 	written, err := datadir.ReadMembership(d.Path())
 	ok(t, err)
 	if m.Epoch.Number != 2 || written.Epoch.Number != 0 {
-		t.Errorf("heard of epoch 2: in this process it is %d, on the disk %d", m.Epoch.Number, written.Epoch.Number)
+		t.Errorf("epoch = %d in memory and %d on disk, want 2 and 0", m.Epoch.Number, written.Epoch.Number)
 	}
 	_, err = d.Change(func(m *datadir.Membership) { m.Name = "board1" })
 	ok(t, err)
@@ -151,12 +151,12 @@ func TestOnlyClusterDataBlocksANewMembership(t *testing.T) {
 	}
 	for _, name := range secrets {
 		if _, err := os.Stat(d.Join(name)); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("who belongs to nothing has %s: %v", name, err)
+			t.Errorf("Stat of %s without a membership = %v, want ErrNotExist", name, err)
 		}
 	}
 }
 
-// What is not piccolo's stays, and so does what is to be kept.
+// Clear leaves foreign files and those that the caller asks to keep.
 func TestClearSparesForeignAndKeptFiles(t *testing.T) {
 	t.Parallel()
 	d := open(t, t.TempDir())

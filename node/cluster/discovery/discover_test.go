@@ -15,7 +15,7 @@ import (
 )
 
 // Only masters of the token's cluster are taken, and what else was
-// heard is said.
+// discovered is reported.
 func TestNearbyAcceptsOnlyTheTokensCluster(t *testing.T) {
 	t.Parallel()
 	const fingerprint = "00112233445566778899aabbccddeeff"

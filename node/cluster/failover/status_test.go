@@ -25,7 +25,7 @@ func TestAbsentMastersAreRetriedButNotOnEveryWrite(t *testing.T) {
 	} {
 		away, now := began.Add(x.away), began.Add(x.now)
 		if due := a.mustConfirm(away, now); due != x.due {
-			t.Errorf("away until %s, at %s: they are to be asked: %v", x.away, x.now, due)
+			t.Errorf("away until %s, at %s: mustConfirm = %v, want the opposite", x.away, x.now, due)
 		}
 		if x.due {
 			a.recordAnswer(away, now, x.answered)

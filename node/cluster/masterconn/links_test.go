@@ -36,7 +36,7 @@ func testWatchSilence(t *testing.T, limit, late time.Duration) {
 			t.Helper()
 			synctest.Wait()
 			if got := doubts.Load(); got != want {
-				t.Errorf("%d doubts %s, not %d", got, when, want)
+				t.Errorf("%d doubts %s, want %d", got, when, want)
 			}
 		}
 		for range 100 {

@@ -178,7 +178,7 @@ func TestAnswersAreMulticastOnceASecond(t *testing.T) {
 		}
 	}
 	if n := <-heard; n < 2 || n > 5 { // with the two announcements
-		t.Errorf("the answer was heard %d times in 3.5 s", n)
+		t.Errorf("received the answer %d times in 3.5 s, want 2 to 5", n)
 	}
 }
 

@@ -101,7 +101,7 @@ func TestResponderIsNoAmplifier(t *testing.T) {
 		}
 		for network := range 2 {
 			if n := sent[fmt.Sprint("network ", network)]; n != seconds {
-				t.Errorf("network %d heard it %d times in %d s", network, n, seconds)
+				t.Errorf("network %d received %d answers in %d s, want one per second", network, n, seconds)
 			}
 		}
 		if n := sent["alone"]; n > seconds*unicastPace+unicastBurst || n < seconds*unicastPace {

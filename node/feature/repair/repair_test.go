@@ -150,7 +150,7 @@ func TestLastingFaultImpairs(t *testing.T) {
 	})
 }
 
-func TestPostponedRepair(t *testing.T) {
+func TestPostponedRepairIsRetried(t *testing.T) {
 	run(t, func(r *rig) {
 		r.change(errPostponed)
 		r.after(time.Hour, 0, "")
@@ -189,7 +189,7 @@ func TestManualListsTheTable(t *testing.T) {
 	}
 }
 
-func TestSocketFaults(t *testing.T) {
+func TestSocketFaultFollowsUnitState(t *testing.T) {
 	for _, c := range []struct {
 		load, active    string
 		exists          bool

@@ -60,7 +60,7 @@ func TestOnlyChangesCreateRevisionsAndOldOnesArePruned(t *testing.T) {
 	}
 }
 
-// No node has a word to say of an app that was on none.
+// No node reports on an app that ran on none.
 func TestRemovalIsPublished(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -132,7 +132,7 @@ func TestSecretReachesOnlyTheNodesThatUseIt(t *testing.T) {
 		}
 	}
 	if _, err := c.FileFor(t.Context(), "", "n-0", workload.KindSecret, "password"); err == nil {
-		t.Error("a stranger was given the secret")
+		t.Error("an unauthorized node received the secret")
 	}
 }
 
@@ -320,6 +320,6 @@ func TestRolloutsAreEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"App  app other: revision 3 is " + string(workload.RolloutPaused) + ": web 1 on board: BackOff", "App  app other said: no database"} {
-		runtest.Until(t, want, func() bool { return c.heard(want) })
+		runtest.Until(t, want, func() bool { return c.receivedEvent(want) })
 	}
 }

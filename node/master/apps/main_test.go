@@ -201,7 +201,7 @@ func (c *cluster) Log(e workload.Event) {
 	c.lines = append(c.lines, e.Kind+" "+e.Node+" "+e.Message)
 }
 
-func (c *cluster) heard(part string) bool {
+func (c *cluster) receivedEvent(part string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return strings.Contains(strings.Join(c.lines, "\n"), part)

@@ -112,7 +112,7 @@ func TestPublishedPortBelongsToOneService(t *testing.T) {
 		_, _, tried := c.TryApp(first(c.Adapt(x.app)), nil)
 		for way, err := range map[string]error{"deploy": c.deploy(x.app), "dry run": tried} {
 			if !errors.Is(err, topology.ErrPortTaken) || !strings.Contains(err.Error(), x.want) {
-				t.Errorf("%s: %v, not %q", way, err, x.want)
+				t.Errorf("%s: %v, want %q", way, err, x.want)
 			}
 		}
 	}
@@ -236,7 +236,7 @@ func TestFullNetworkRefusesApps(t *testing.T) {
 		err := c.deploy(app)
 		var hint interface{ Hint() string }
 		if !errors.Is(err, topology.ErrClusterFull) || !strings.Contains(err.Error(), want) || !errors.As(err, &hint) || !strings.Contains(hint.Hint(), advice) {
-			t.Errorf("%v, not %q with the hint %q", err, want, advice)
+			t.Errorf("error = %v, want %q with the hint %q", err, want, advice)
 		}
 	}
 	c.change("n-board", func(n *topology.Node) { n.Format = 1 })

@@ -45,7 +45,7 @@ func TestHostBelongsToOneApp(t *testing.T) {
 		_, _, tried := c.TryApp(first(c.Adapt(x.app)), nil)
 		for way, err := range map[string]error{"deploy": c.deploy(x.app), "dry run": tried} {
 			if !errors.Is(err, x.is) || !strings.Contains(err.Error(), x.want) {
-				t.Errorf("%s: %v, not %q", way, err, x.want)
+				t.Errorf("%s: %v, want %q", way, err, x.want)
 			}
 		}
 	}
@@ -86,7 +86,7 @@ func TestHostCertificateIsIssuedAndRenewed(t *testing.T) {
 	first := shown("")
 	f, err := c.FileFor(t.Context(), "", "n-board", workload.KindCertificate, "shop.example.org")
 	if err != nil || f.Version != first {
-		t.Fatalf("%s, not %s: %v", f.Version, first, err)
+		t.Fatalf("version = %s, want %s; error: %v", f.Version, first, err)
 	}
 	if _, err := tls.X509KeyPair(f.Content, f.Content); err != nil {
 		t.Error(err)

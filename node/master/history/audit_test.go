@@ -206,7 +206,7 @@ func TestDamagedAuditAcceptsLaterEntries(t *testing.T) {
 		runtest.OK(t, x.harm(a))
 		a.write(t.Context(), auth.AuditEntry{Outcome: "ok"})
 		if got := verdict(t, a); got != x.want {
-			t.Errorf("%s: the verdict is %s, not %s", name, got, x.want)
+			t.Errorf("%s: the verdict is %s, want %s", name, got, x.want)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func TestRepeatedBatchIsStoredOnce(t *testing.T) {
 		t.Fatalf("receipt for an overlapping batch = %+v, want 60 received and acknowledged", r)
 	}
 	c.wantRemembered("kitchen", 1, 60)
-	if !c.heard("Test kitchen 60") || !c.heard("(late)") {
+	if !c.receivedEvent("Test kitchen 60") || !c.receivedEvent("(late)") {
 		t.Error("watchers did not receive the late entries")
 	}
 
@@ -97,7 +97,7 @@ func TestSimultaneousEventsShareOneWrite(t *testing.T) {
 			t.Fatalf("receipt = %+v, want %d received and none acknowledged", r, n)
 		}
 	}
-	if !c.heard("Test roof 50") {
+	if !c.receivedEvent("Test roof 50") {
 		t.Error("watchers were not notified immediately")
 	}
 	if now := c.revision(); now != before {
@@ -260,7 +260,7 @@ func TestHistoryOfAnotherMasterIsPublished(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	runtest.Until(t, "the watchers here", func() bool { return c.heard("Test kitchen 3") })
+	runtest.Until(t, "the watchers here", func() bool { return c.receivedEvent("Test kitchen 3") })
 	// The node comes here and has lost the answer.
 	b.send("log", false, pasts(2, 4, 0)...)
 	c.wantRemembered("kitchen", 1, 4)
@@ -322,7 +322,7 @@ func TestHistoryKeepsReasons(t *testing.T) {
 	defer c.History.mu.Unlock()
 	waiting := c.of(clusterPast, clusterPast).pending
 	if len(waiting) == 0 || waiting[len(waiting)-1].Message != message {
-		t.Errorf("what is to be kept: %v", waiting)
+		t.Errorf("pending events = %v, want the new message last", waiting)
 	}
 }
 

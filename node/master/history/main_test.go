@@ -85,7 +85,7 @@ func (c *cluster) Past(node string, e workload.Past, late bool) {
 	c.lines = append(c.lines, line)
 }
 
-func (c *cluster) heard(part string) bool {
+func (c *cluster) receivedEvent(part string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return strings.Contains(strings.Join(c.lines, "\n"), part)

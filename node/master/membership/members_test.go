@@ -42,7 +42,7 @@ func TestLateMirrorRemovesNoMember(t *testing.T) {
 	n.Role = topology.RoleSub
 	must[int64](t)(nodes.Collection.Update(t.Context(), n.ID, store.AnyRevision, n))
 	if _, _, err := o.removeMember(t.Context(), must[[]store.Peer](t)(member.Peers(t.Context()))); err != nil || isMember() {
-		t.Errorf("who is a sub keeps its place, or: %v", err)
+		t.Errorf("removeMember = %v, want nil and the sub removed from the store's members", err)
 	}
 }
 

@@ -36,17 +36,17 @@ type cluster struct {
 	asked   map[string]int
 	outside map[string]bool // of the mesh
 	strange map[string]bool // another node answers at its address
-	// speechless nodes have a session by which nothing comes.
-	speechless map[string]bool
-	broken     []gossip.Link
-	attached   map[string]bool
-	alerts     map[string]bool
-	tunnels    map[string]string // addresses on the cluster's network
+	// silentSession nodes have a session that delivers no messages.
+	silentSession map[string]bool
+	broken        []gossip.Link
+	attached      map[string]bool
+	alerts        map[string]bool
+	tunnels       map[string]string // addresses on the cluster's network
 }
 
 func newCluster(t testing.TB, ttl time.Duration) *cluster {
 	t.Helper()
-	c := &cluster{t: t, store: storetest.New(t), ttl: ttl, lost: map[string]error{}, asked: map[string]int{}, outside: map[string]bool{}, speechless: map[string]bool{}, strange: map[string]bool{}, attached: map[string]bool{}, alerts: map[string]bool{}, tunnels: map[string]string{}}
+	c := &cluster{t: t, store: storetest.New(t), ttl: ttl, lost: map[string]error{}, asked: map[string]int{}, outside: map[string]bool{}, silentSession: map[string]bool{}, strange: map[string]bool{}, attached: map[string]bool{}, alerts: map[string]bool{}, tunnels: map[string]string{}}
 	logger := slog.New(slog.NewTextHandler(t.Output(), nil))
 	c.leases = mirror.New(c.store, logger, "leases", "lease", func(id string, _, now *string) {
 		if now == nil {
@@ -225,7 +225,7 @@ func (c *cluster) Attached(id string) bool {
 func (c *cluster) Answers(_ context.Context, id string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.attached[id] && !c.speechless[id] && (c.strange[id] || !errors.Is(c.lost[id], gossip.ErrRefused))
+	return c.attached[id] && !c.silentSession[id] && (c.strange[id] || !errors.Is(c.lost[id], gossip.ErrRefused))
 }
 
 func (c *cluster) ForgetPresence(string) map[string]bool { return nil }

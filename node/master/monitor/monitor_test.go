@@ -24,10 +24,10 @@ func TestUnconfirmedSuspicionIsIgnored(t *testing.T) {
 			c.lose(b, answer)
 			before := c.revision()
 			if next := c.leads().monitor.examine(t.Context(), suspicion{b, "gossip"}); next != "" {
-				t.Errorf("it is to be looked at again, by %q", next)
+				t.Errorf("examine = %q, want no further check", next)
 			}
 			if n := c.node(b); n.Status != topology.StatusReady || c.alerted() || c.revision() != before {
-				t.Errorf("it is %s, degraded %v, %d writes", n.Status, c.alerted(), c.revision()-before)
+				t.Errorf("node is %s, degraded %v, %d writes; want ready, false, 0", n.Status, c.alerted(), c.revision()-before)
 			}
 		})
 	}
@@ -50,9 +50,9 @@ func TestSecondLossIsDetectedWithoutTheMesh(t *testing.T) {
 	c.waitStatus(b, topology.StatusNotReady, topology.ReasonUnreachable)
 }
 
-// TestStrangerAtItsAddress: a node behind another router may have the address of a printer
-// here, which refuses. Its session says that it lives.
-func TestStrangerAtItsAddress(t *testing.T) {
+// TestNodeStaysReadyIfAnotherHostHasItsAddress: a node behind another router may have the address of a printer
+// here, which refuses. Its session shows that it is alive.
+func TestNodeStaysReadyIfAnotherHostHasItsAddress(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 30*time.Second)
 	b := c.ready("kitchen")
@@ -62,11 +62,11 @@ func TestStrangerAtItsAddress(t *testing.T) {
 	c.lose(b, gossip.ErrRefused)
 	for _, source := range []string{"gossip", "session", "start", "return"} {
 		if next := c.leads().monitor.examine(t.Context(), suspicion{b, source}); next != "" {
-			t.Errorf("%s: it is to be looked at again, by %q", source, next)
+			t.Errorf("%s: examine = %q, want no further check", source, next)
 		}
 	}
 	if n := c.node(b); n.Status != topology.StatusReady {
-		t.Errorf("it is %s (%s)", n.Status, n.Reasons)
+		t.Errorf("node is %s (%s), want ready", n.Status, n.Reasons)
 	}
 }
 
@@ -84,7 +84,7 @@ func TestLinksOfALostNodeAreNotBrokenLinks(t *testing.T) {
 		t.Helper()
 		runtest.Eventually(t, "the alert of the link", func() string {
 			if got := c.alerted(); got != want {
-				return fmt.Sprintf("%v, not %v", got, want)
+				return fmt.Sprintf("alerted = %v, want %v", got, want)
 			}
 			return ""
 		})
@@ -102,7 +102,7 @@ func TestLinksOfALostNodeAreNotBrokenLinks(t *testing.T) {
 	alert(true)
 }
 
-// A node that lives and is not reached at its address is reached by its tunnel,
+// A live node that is unreachable at its address is reached by its tunnel,
 // which is no fault, and at its address again once that leads to it.
 func TestNodeBehindARouterUsesItsTunnel(t *testing.T) {
 	t.Parallel()
@@ -145,12 +145,12 @@ func TestOneWayCutIsReportedImmediately(t *testing.T) {
 	c := newCluster(t, 30*time.Second)
 	b := c.ready("kitchen")
 	c.mu.Lock()
-	c.tunnels[b], c.speechless[b] = "10.210.8.1", true
+	c.tunnels[b], c.silentSession[b] = "10.210.8.1", true
 	c.mu.Unlock()
 	c.lose(b, &gossip.DegradedError{By: []string{"n-1"}})
 	c.leads().monitor.examine(t.Context(), suspicion{b, "gossip"})
 	if c.links.isMute(b) {
-		t.Error("it is to be reached by a tunnel that is cut as well")
+		t.Error("the node is routed through a tunnel that is also down")
 	}
 }
 
@@ -214,6 +214,6 @@ func TestSuspicionsAreBounded(t *testing.T) {
 		mo.suspect("n-1", "gossip")
 	}
 	if len(mo.suspicions) != maxSuspicions {
-		t.Errorf("%d wait", len(mo.suspicions))
+		t.Errorf("%d suspicions are queued, want maxSuspicions", len(mo.suspicions))
 	}
 }

@@ -40,7 +40,7 @@ func TestSlowNodeDoesNotFlap(t *testing.T) {
 	c := newCluster(t, 30*time.Second)
 	b := c.ready("kitchen")
 	c.mu.Lock()
-	c.speechless[b] = true
+	c.silentSession[b] = true
 	c.mu.Unlock()
 	c.lose(b, gossip.ErrUnreachable)
 	c.Suspect(b, "gossip")

@@ -74,7 +74,7 @@ func TestStreamsAreBoundedAndCloseWithTheirSession(t *testing.T) {
 		synctest.Wait()
 		s.opens.end()
 		if err := <-ended; !errors.Is(err, ErrNotAttached) {
-			t.Errorf("who waited: %v", err)
+			t.Errorf("the waiting caller got %v, want ErrNotAttached", err)
 		}
 		for i := 1; i < len(open); i += 2 {
 			if _, err := open[i].Receive(); err == nil {

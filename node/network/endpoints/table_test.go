@@ -81,7 +81,7 @@ func (p *pair) want(what string, want State) {
 	p.t.Helper()
 	runtest.Eventually(p.t, what, func() string {
 		if got := p.two.State(p.one.opts.Identity.ID(), "web"); got != want {
-			return fmt.Sprintf("is state %d, not %d", got, want)
+			return fmt.Sprintf("is state %d, want %d", got, want)
 		}
 		return ""
 	})

@@ -29,7 +29,7 @@ func TestRemovedNodeIsNotAsked(t *testing.T) {
 	}
 	here, other := member("n-1", "10.0.0.1"), member("n-2", "10.0.0.2")
 	sees := func(alive int) {
-		runtest.Eventually(t, "the mesh knows who lives", func() string {
+		runtest.Eventually(t, "the mesh knows which nodes are alive", func() string {
 			if here.Stats().Alive != alive {
 				return "not yet"
 			}
@@ -50,7 +50,7 @@ func TestRemovedNodeIsNotAsked(t *testing.T) {
 	for want, nodes := range map[endpoints.State][]topology.Node{endpoints.Draining: {{ID: "n-2"}}, endpoints.Unreachable: nil} {
 		p := New(Options{Mesh: here, View: func() workload.View { return workload.View{Nodes: nodes} }, Plan: func() workload.ClusterNetwork { return workload.ClusterNetwork{} }})
 		if got := p.Probe(t.Context(), "n-2"); got != want {
-			t.Errorf("with %d nodes in the view its state is %d, not %d", len(nodes), got, want)
+			t.Errorf("with %d nodes in the view its state is %d, want %d", len(nodes), got, want)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestAccess(t *testing.T) {
+func TestAccessRulesAreEnforced(t *testing.T) {
 	service := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "" {
 			t.Error("the service received the password")

@@ -65,7 +65,7 @@ func TestRequestsFollowReadiness(t *testing.T) {
 	}
 }
 
-func TestUpdate(t *testing.T) {
+func TestUpdateRoutesToReadyEndpoints(t *testing.T) {
 	ready, unready := workload.Endpoint{Instance: "a", Slot: 2, Host: 2}, workload.Endpoint{Instance: "b", Slot: 1, Host: 2}
 	n := workload.ClusterNetwork{Range: topology.NetworkRanges()[0], Slot: 1, Services: []workload.NetworkService{{
 		Networks: []workload.ServiceNetwork{{Number: 1}}, Web: &workload.Web{Host: "shop", Port: 80}, Endpoints: []workload.Endpoint{ready, unready},

@@ -55,7 +55,7 @@ func through(t *testing.T, proxy, method, host, path string, body io.Reader) (*h
 	return answer, string(text)
 }
 
-func TestProxy(t *testing.T) {
+func TestProxyForwardsRequestsAndUpgrades(t *testing.T) {
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/chat" { // any protocol after an upgrade
 			c, rw, err := http.NewResponseController(w).Hijack()

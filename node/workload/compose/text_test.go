@@ -92,7 +92,7 @@ func TestEnvFileInAnyEncodingIsReadOrExplained(t *testing.T) {
 			r, err := compose.Load(t.Context(), compose.Options{Dir: dir})
 			if c.wrong != "" {
 				if err == nil || !strings.Contains(err.Error(), c.wrong) {
-					t.Fatalf("%v, not %q", err, c.wrong)
+					t.Fatalf("error = %v, want %q", err, c.wrong)
 				}
 				return
 			}

@@ -287,7 +287,7 @@ func TestScheduleConvergesOnceEventsStop(t *testing.T) {
 	})
 }
 
-// rests checks that an app is as it is to be.
+// rests checks that an app is in its desired state.
 func (s *sim) rests(name string) error {
 	record, r := s.records[name], s.rollouts[name]
 	if record.Stopped {
