@@ -106,7 +106,7 @@ func launch(t testing.TB, o gossip.Options) *node {
 	})
 	wg.Go(func() {
 		if err := m.Follow(ctx, n.log.add); !errors.Is(err, context.Canceled) {
-			t.Errorf("follow %s: %v", o.ID, err)
+			t.Errorf("follow %s: %v, want Canceled", o.ID, err)
 		}
 	})
 	n.stop = func() { cancel(); wg.Wait() }
@@ -161,7 +161,7 @@ func within(d time.Duration, ok func() bool) bool {
 func never(t testing.TB, d time.Duration, what string, happened func() bool) {
 	t.Helper()
 	if within(d, happened) {
-		t.Fatalf("it happened: %s", what)
+		t.Fatalf("unexpected event: %s", what)
 	}
 }
 

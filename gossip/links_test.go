@@ -49,7 +49,7 @@ func TestReachNamesTheNodesThatReachTheTarget(t *testing.T) {
 		}
 		c.net.Unplug(me.host)
 		if err := me.Reach(t.Context(), other.id, other.addr); !errors.Is(err, gossip.ErrNoPath) {
-			t.Errorf("without a cable: %v", err)
+			t.Errorf("without a cable: %v, want ErrNoPath", err)
 		}
 		c.net.Heal()
 		c.linked()

@@ -110,7 +110,7 @@ func TestMetaReachesEveryNode(t *testing.T) {
 			}
 		}
 		if err := c.nodes[0].SetMeta(gossip.Meta{Role: strings.Repeat("x", 600)}); !errors.Is(err, gossip.ErrInvalid) {
-			t.Errorf("a meta that is too long: %v", err)
+			t.Errorf("a meta that is too long: %v, want ErrInvalid", err)
 		}
 	})
 }
@@ -231,7 +231,7 @@ func TestRunOnlyOnceAndNotWithoutAPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		if err := c.nodes[0].Run(t.Context()); !errors.Is(err, gossip.ErrNotRunning) {
-			t.Errorf("a second Run: %v", err)
+			t.Errorf("a second Run: %v, want ErrNotRunning", err)
 		}
 		m, err := gossip.New(gossip.Options{ID: "x", Bind: c.nodes[0].addr, Keyring: c.keys, Network: c.nodes[0].host})
 		check(t, err)
@@ -239,7 +239,7 @@ func TestRunOnlyOnceAndNotWithoutAPort(t *testing.T) {
 			t.Errorf("a port that is taken: %v", err)
 		}
 		if err := m.Reach(t.Context(), "n-01", c.nodes[0].addr); !errors.Is(err, gossip.ErrNotRunning) {
-			t.Errorf("Reach of a mesh that doesn't run: %v", err)
+			t.Errorf("Reach of a mesh that doesn't run: %v, want ErrNotRunning", err)
 		}
 	})
 }

@@ -63,7 +63,7 @@ func FuzzDecodeMeta(f *testing.F) {
 		m, err := gossip.DecodeMeta(b)
 		if err != nil {
 			if !errors.Is(err, gossip.ErrInvalid) {
-				t.Fatalf("an error without its sentinel: %v", err)
+				t.Fatalf("an error without its sentinel: %v, want ErrInvalid", err)
 			}
 			return
 		}

@@ -193,7 +193,7 @@ func FuzzDecodeInspect(f *testing.F) {
 		c, err := decodeInspect(body)
 		if err != nil {
 			if !errors.Is(err, ErrBadAnswer) {
-				t.Fatalf("error is %v", err)
+				t.Fatalf("error is %v, want ErrBadAnswer", err)
 			}
 			return
 		}

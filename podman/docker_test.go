@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-func TestLowPorts(t *testing.T) {
+func TestLowPortsAreAllowedInOwnNamespace(t *testing.T) {
 	const key = "net.ipv4.ip_unprivileged_port_start"
 	for want, specs := range map[string][]Spec{
 		"0":  {{}, {NetworkMode: NetworkNone}},

@@ -142,9 +142,9 @@ func TestFindRuntime(t *testing.T) {
 		t.Errorf("findRuntime = %+v, %v, want the runtime and bundle in %s", r, err, dir)
 	}
 	if _, err := findRuntime("/proc", Container{ID: "other", PID: c.PID}); !errors.Is(err, errNoRuntime) {
-		t.Errorf("another container's process: %v", err)
+		t.Errorf("another container's process: %v, want errNoRuntime", err)
 	}
 	if _, err := findRuntime("/proc", Container{ID: "box"}); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("one that does not run: %v", err)
+		t.Errorf("one that does not run: %v, want ErrNotExist", err)
 	}
 }

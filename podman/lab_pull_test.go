@@ -189,13 +189,13 @@ func pulling(t *testing.T, e *podman.Engine, reg *registry) {
 	}
 	refusals(t, pull)
 	if left, err := e.Image(t.Context(), at+"other:1"); !errors.Is(err, podman.ErrImageNotFound) {
-		t.Errorf("the image for another platform stays: %+v, %v", left, err)
+		t.Errorf("the image for another platform stays: %+v, %v, want ErrImageNotFound", left, err)
 	}
 	reg.mu.Lock()
 	reg.manifests["app:1"] = its
 	reg.mu.Unlock()
 	if _, err := pull("app:1", podman.PullOptions{Policy: podman.PullAlways}); !errors.Is(err, podman.ErrWrongPlatform) {
-		t.Errorf("a new image for another platform: %v", err)
+		t.Errorf("a new image for another platform: %v, want ErrWrongPlatform", err)
 	}
 	if kept, err := e.Image(t.Context(), at+"app:1"); err != nil || kept.ID != image.ID {
 		t.Errorf("the name has not gone back to the image that runs here: %+v, %v", kept, err)

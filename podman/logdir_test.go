@@ -26,7 +26,7 @@ func memoryLog(t *testing.T, dir string) (*podman.LogDir, podman.Container, int)
 	return d, c, limit
 }
 
-func TestLogsAcrossRotation(t *testing.T) {
+func TestLogsSurviveRotation(t *testing.T) {
 	dir := t.TempDir()
 	d, container, _ := memoryLog(t, dir)
 	c := startConmonAt(t, "k8s-file", container.LogFile)

@@ -27,7 +27,7 @@ func TestPortOfDNS(t *testing.T) {
 		t.Error(diff, err)
 	}
 	if got, err := onOwn([]Port{dns}, nil); !errors.Is(err, ErrNoAddress) {
-		t.Errorf("without an address: %v, %v", got, err)
+		t.Errorf("without an address: %v, %v, want ErrNoAddress", got, err)
 	}
 	both := []Port{web, at("192.168.1.5"), at("10.0.0.7")}
 	for _, c := range []struct {

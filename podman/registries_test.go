@@ -47,7 +47,7 @@ blocked = true
 		}
 	}
 	if _, err := Sources(dir, "bad.example/app:1"); !errors.Is(err, ErrBlocked) {
-		t.Errorf("a blocked one: %v", err)
+		t.Errorf("a blocked one: %v, want ErrBlocked", err)
 	}
 	if got, err := Sources(t.TempDir(), "ghcr.io/x/y:1"); err != nil || len(got) != 1 || got[0].Insecure {
 		t.Errorf("without the file: %v, %v", got, err)

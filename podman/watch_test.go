@@ -82,7 +82,7 @@ func TestHungCallTriggersTheWatch(t *testing.T) {
 	w.Until(t, "the first picture", isUp)
 	f.Freeze()
 	if _, err := e.Version(t.Context()); !errors.Is(err, podman.ErrTimeout) {
-		t.Fatalf("a frozen Podman: %v", err)
+		t.Fatalf("a frozen Podman: %v, want ErrTimeout", err)
 	}
 	w.Until(t, "Podman to be down", isDown(podman.ErrTimeout))
 	f.Thaw()

@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestBand(t *testing.T) {
+func TestBandZonesAreMonotonic(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		enter := rapid.Float64Range(0, 1e6).Draw(t, "enter")
 		b := Band{enter, enter + rapid.Float64Range(1, 1e6).Draw(t, "wide")}

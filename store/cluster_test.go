@@ -247,7 +247,7 @@ func TestLateProposalsAreNotApplied(t *testing.T) {
 						break
 					}
 					if !errors.Is(err, store.ErrNoQuorum) {
-						t.Errorf("create %s: %v", key, err)
+						t.Errorf("create %s: %v, want ErrNoQuorum", key, err)
 						return
 					}
 				}

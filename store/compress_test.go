@@ -34,6 +34,6 @@ func TestCompress(t *testing.T) {
 		}
 	}
 	if _, err := notes.Create(t.Context(), "huge", note{Text: strings.Repeat("x", store.MaxValueBytes)}, compress); !errors.Is(err, store.ErrTooLarge) {
-		t.Errorf("a value that fits only when compressed: got %v", err)
+		t.Errorf("a value that fits only when compressed: got %v, want ErrTooLarge", err)
 	}
 }

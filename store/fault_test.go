@@ -261,8 +261,8 @@ func TestDatabaseFromTheLeader(t *testing.T) {
 	}
 }
 
-// TestFirstStartInterrupted: an empty database and no log yet.
-func TestFirstStartInterrupted(t *testing.T) {
+// TestInterruptedFirstStartRecovers: an empty database and no log yet.
+func TestInterruptedFirstStartRecovers(t *testing.T) {
 	runtest.Slow(t)
 	dir := t.TempDir()
 	check(t, runMember(dir, func(*store.Member) {}))

@@ -57,13 +57,13 @@ func TestFullLoneVoterAcceptsOnlyUrgentWrites(t *testing.T) {
 		t.Errorf("refused with %v", err)
 	}
 	if _, err := g.Member(standby).Grant(bg(), store.MinTTL); !errors.Is(err, store.ErrDiskFull) {
-		t.Errorf("a lease: %v", err)
+		t.Errorf("a lease: %v, want ErrDiskFull", err)
 	}
 	if err := put(strings.Repeat("x", 600<<10), store.Urgent()); err != nil {
 		t.Errorf("urgent: %v", err)
 	}
 	if err := put(strings.Repeat("y", 600<<10), store.Urgent()); !errors.Is(err, store.ErrDiskFull) {
-		t.Errorf("urgent, and too much: %v", err)
+		t.Errorf("urgent, and too much: %v, want ErrDiskFull", err)
 	}
 	g.FreeDisk(0)
 	eventually(t, "the standby writes again", func() bool { return put("after") == nil })

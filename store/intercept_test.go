@@ -30,9 +30,9 @@ func TestInterceptorAddsToTheSameCommit(t *testing.T) {
 		t.Fatalf("the commit is at %d, what was added at %d: %v", revision, line.Revision, err)
 	}
 	if _, err := things.Create(ctx, "x", 1); !errors.Is(err, store.ErrExtraConflict) || errors.Is(err, store.ErrExists) {
-		t.Errorf("what is added is there already: %v", err)
+		t.Errorf("conflict of an added operation = %v, want ErrExtraConflict and not ErrExists", err)
 	}
 	if err := things.Delete(ctx, "x", store.AnyRevision); !errors.Is(err, store.ErrNotFound) {
-		t.Errorf("the caller's own condition fails too: %v", err)
+		t.Errorf("the caller's own condition fails too: %v, want ErrNotFound", err)
 	}
 }

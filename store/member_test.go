@@ -71,7 +71,7 @@ func TestCallsEndInTimeWithoutQuorum(t *testing.T) {
 		t.Errorf("peers = %+v, want two", peers)
 	}
 	if gone := ma.Leaderless(); gone != 0 {
-		t.Errorf("two running members have had no leader for %s", gone)
+		t.Errorf("two running members have had no leader for %s, want 0", gone)
 	}
 	stopB()
 	wantNoQuorum(t, ma)

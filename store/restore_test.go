@@ -63,7 +63,7 @@ func wantRestored(t *testing.T, l lostCluster, opts store.Options, done store.Re
 		t.Errorf("%+v, want %d", r, k20)
 	}
 	if _, err := fruits(m).Get(bg(), "k5"); !errors.Is(err, store.ErrNotFound) {
-		t.Errorf("a deleted record: %v", err)
+		t.Errorf("a deleted record: %v, want ErrNotFound", err)
 	}
 	_, err = fruits(m).Update(bg(), "k20", l.newest, fruit{})
 	wantErr(t, "Update at a revision of the old cluster", err, store.ErrConflict)

@@ -31,7 +31,7 @@ func TestKeyFileMustBePrivateAndValid(t *testing.T) {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
 	if err := CreateKeyFile(path); !errors.Is(err, ErrExists) {
-		t.Errorf("CreateKeyFile twice: %v", err)
+		t.Errorf("CreateKeyFile twice: %v, want ErrExists", err)
 	}
 	if err := os.Chmod(path, 0o640); err != nil {
 		t.Fatal(err)
@@ -43,7 +43,7 @@ func TestKeyFileMustBePrivateAndValid(t *testing.T) {
 		t.Errorf("LoadKeyFile of nothing: %v", err)
 	}
 	if _, err := LoadKeyFile(filepath.Dir(path)); !errors.Is(err, ErrKeyFile) {
-		t.Errorf("LoadKeyFile of a directory: %v", err)
+		t.Errorf("LoadKeyFile of a directory: %v, want ErrKeyFile", err)
 	}
 	line := "key1 " + strings.Repeat("ab", 32) + "\n"
 	for _, text := range []string{"", "# nothing\n", "key1 ab\n", "key2 " + line[5:], line + line, line + "x\n", strings.Repeat("#\n", maxKeyFileBytes)} {
@@ -94,18 +94,18 @@ func TestAlteredSealedValueIsUnreadable(t *testing.T) {
 	}
 	for n := range sealed {
 		if _, err := s.Open(place, sealed[:n]); !errors.Is(err, ErrUnreadable) {
-			t.Errorf("truncated at %d: %v", n, err)
+			t.Errorf("truncated at %d: %v, want ErrUnreadable", n, err)
 		}
 		for bit := range 8 {
 			bad := bytes.Clone(sealed)
 			bad[n] ^= 1 << bit
 			if _, err := s.Open(place, bad); !errors.Is(err, ErrUnreadable) {
-				t.Errorf("bit %d of byte %d flipped: %v", bit, n, err)
+				t.Errorf("bit %d of byte %d flipped: %v, want ErrUnreadable", bit, n, err)
 			}
 		}
 	}
 	if _, err := s.Open([]byte("/piccolo/nodes/b"), sealed); !errors.Is(err, ErrUnreadable) {
-		t.Errorf("moved: %v", err)
+		t.Errorf("moved: %v, want ErrUnreadable", err)
 	}
 	key, err := os.ReadFile(path)
 	if err != nil {

@@ -95,7 +95,7 @@ func revisions(list []store.StoredSnapshot) (revs []int64) {
 	return revs
 }
 
-func TestSnapshotStore(t *testing.T) {
+func TestSnapshotStoreKeepsTheNewest(t *testing.T) {
 	source, revs, sealer := can(t, 5)
 	dir := filepath.Join(t.TempDir(), "snapshots")
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -226,7 +226,7 @@ func TestFailedSnapshotLeavesTheOthers(t *testing.T) {
 	}
 }
 
-func TestSnapshotStoreRun(t *testing.T) {
+func TestSnapshotStoreRunsOnSchedule(t *testing.T) {
 	source, revs, sealer := can(t, 3)
 	dir := filepath.Join(t.TempDir(), "snapshots")
 	synctest.Test(t, func(t *testing.T) {
@@ -324,13 +324,13 @@ func TestSnapshotOfAStoppedMemberIsRestorable(t *testing.T) {
 	o := storetest.Options(t)
 	snapshots := newSnapshotStore(t, store.SnapshotStoreOptions{Sealer: o.Sealer})
 	if _, err := snapshots.Save(ctx, store.Stopped(o.Dir, o.Sealer)); !errors.Is(err, store.ErrNotFound) {
-		t.Errorf("a snapshot of nothing: %v", err)
+		t.Errorf("a snapshot of nothing: %v, want ErrNotFound", err)
 	}
 	m, stop := storetest.Start(t, o)
 	rev, _, err := fruits(m).Put(bg(), "a", fruit{"a", 1})
 	check(t, err)
 	if _, err := snapshots.Save(ctx, store.Stopped(o.Dir, o.Sealer)); !errors.Is(err, store.ErrInUse) {
-		t.Errorf("a snapshot of a member that runs: %v", err)
+		t.Errorf("a snapshot of a member that runs: %v, want ErrInUse", err)
 	}
 	stop()
 	taken, err := snapshots.Save(ctx, store.Stopped(o.Dir, o.Sealer))

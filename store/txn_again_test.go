@@ -54,9 +54,9 @@ func TestRetriedAnyRevisionWriteAppliesOnce(t *testing.T) {
 	}
 }
 
-// TestLongestCommit: the bound of a Commit is not that of what etcd takes, whatever
+// TestLongestCommitSucceeds: the bound of a Commit is not that of what etcd takes, whatever
 // its conditions are.
-func TestLongestCommit(t *testing.T) {
+func TestLongestCommitSucceeds(t *testing.T) {
 	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)

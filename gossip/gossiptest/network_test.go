@@ -107,7 +107,7 @@ func TestFaultsApplyToStreams(t *testing.T) {
 	short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
 	if _, err := a.Dial(short, to); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("through a cut: %v", err)
+		t.Errorf("through a cut: %v, want DeadlineExceeded", err)
 	}
 	n.Heal()
 	n.Freeze(b)

@@ -39,7 +39,7 @@ func save(t testing.TB, c *Cache, p plan, want bool) {
 func TestSaveAndLoad(t *testing.T) {
 	c := newCache(t)
 	if _, err := Load[plan](c, "plan"); !errors.Is(err, ErrNotFound) {
-		t.Fatalf("Load of nothing: %v", err)
+		t.Fatalf("Load of nothing: %v, want ErrNotFound", err)
 	}
 	one, two := plan{1, "a"}, plan{2, "b"}
 	save(t, c, one, true)
@@ -63,7 +63,7 @@ func TestSaveAndLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Load[plan](c, "plan"); !errors.Is(err, ErrNotFound) {
-		t.Fatalf("Load after Remove: %v", err)
+		t.Fatalf("Load after Remove: %v, want ErrNotFound", err)
 	}
 	if err := c.Remove("plan"); err != nil {
 		t.Fatalf("Remove again: %v", err)
@@ -153,7 +153,7 @@ func TestLoadFailsIfBothVersionsAreDamaged(t *testing.T) {
 		}
 	}
 	if _, err := Load[plan](c, "plan"); !errors.Is(err, ErrDamaged) {
-		t.Fatalf("Load: %v", err)
+		t.Fatalf("Load: %v, want ErrDamaged", err)
 	}
 	save(t, c, plan{3, "c"}, true)
 	if got, err := Load[plan](c, "plan"); err != nil || got.Fallback || got.Value.Revision != 3 {
@@ -191,7 +191,7 @@ func TestInterruptedSaveLeavesAReadableValue(t *testing.T) {
 func TestInvalidInputIsRefused(t *testing.T) {
 	for _, o := range []Options{{}, {Dir: "relative"}} {
 		if _, err := New(o); !errors.Is(err, ErrInvalid) {
-			t.Errorf("New(%+v): %v", o, err)
+			t.Errorf("New(%+v): %v, want ErrInvalid", o, err)
 		}
 	}
 	c, err := New(Options{Dir: t.TempDir()})
@@ -200,14 +200,14 @@ func TestInvalidInputIsRefused(t *testing.T) {
 	}
 	for _, name := range []string{"", "a/b", "..", ".x", "A", "ü", strings.Repeat("a", 65), "plan.prev"} {
 		if _, err := Save(c, name, 1); !errors.Is(err, ErrInvalid) {
-			t.Errorf("Save(%q): %v", name, err)
+			t.Errorf("Save(%q): %v, want ErrInvalid", name, err)
 		}
 		if _, err := Load[int](c, name); !errors.Is(err, ErrInvalid) {
-			t.Errorf("Load(%q): %v", name, err)
+			t.Errorf("Load(%q): %v, want ErrInvalid", name, err)
 		}
 	}
 	if _, err := Save(c, "a", strings.Repeat("x", maxBytes)); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("Save of too much: %v", err)
+		t.Errorf("Save of too much: %v, want ErrTooLarge", err)
 	}
 	if _, err := Save(c, "a", func() {}); err == nil {
 		t.Error("Save of a function succeeded")

@@ -13,9 +13,9 @@ import (
 	"testing"
 )
 
-// TestTornAnywhere cuts the newest file, and separately fills it with zeroes or
+// TestTornRecordSparesEarlierOnes cuts the newest file, and separately fills it with zeroes or
 // with rubbish, at every offset of the last record.
-func TestTornAnywhere(t *testing.T) {
+func TestTornRecordSparesEarlierOnes(t *testing.T) {
 	r := newRig(t, nil)
 	r.must(KindEvent, "first")
 	r.must(KindAudit, "second")
@@ -229,9 +229,9 @@ func TestWornCardLosesOnlyUnreadableEntries(t *testing.T) {
 	}
 }
 
-// TestInterruptedEviction: a power cut between keeping what stays of a file and
+// TestInterruptedEvictionRecovers: a power cut between keeping what stays of a file and
 // removing it.
-func TestInterruptedEviction(t *testing.T) {
+func TestInterruptedEvictionRecovers(t *testing.T) {
 	r := newRig(t, nil)
 	r.must(KindAudit, "kept")
 	for len(r.b.segmentsNow()) < 4 {

@@ -342,13 +342,13 @@ func TestInvalidOptionsAndLateAppendsAreRefused(t *testing.T) {
 		{Dir: dir, Boot: "b", Now: now, SegmentBytes: 1}, {Dir: dir, Boot: "b", Now: now, MaxBytes: 1 << 18},
 	} {
 		if _, err := New(o); !errors.Is(err, ErrInvalid) {
-			t.Errorf("New(%+v): %v", o, err)
+			t.Errorf("New(%+v): %v, want ErrInvalid", o, err)
 		}
 	}
 	r := newRig(t, nil)
 	r.stop()
 	if err := r.add(KindEvent, "late"); !errors.Is(err, ErrClosed) {
-		t.Errorf("Append after the end: %v", err)
+		t.Errorf("Append after the end: %v, want ErrClosed", err)
 	}
 }
 
