@@ -302,7 +302,7 @@ func TestClientLinksNoEtcd(t *testing.T) {
 	}
 }
 
-func TestPackages(t *testing.T) {
+func TestPackagesFollowLayoutRules(t *testing.T) {
 	all := sources(t)
 	documented := map[string]bool{}
 	for _, s := range all {
@@ -337,9 +337,9 @@ func TestPackages(t *testing.T) {
 	}
 }
 
-// TestPure checks that the packages tested without the race detector use no
+// TestPurePackagesUseNoConcurrency checks that the packages tested without the race detector use no
 // goroutines or locks.
-func TestPure(t *testing.T) {
+func TestPurePackagesUseNoConcurrency(t *testing.T) {
 	for _, s := range sources(t) {
 		if s.test || s.dir != "topology" && !below(s.dir, "node/workload") {
 			continue

@@ -207,7 +207,7 @@ func TestDisconnectionIsRarelySaved(t *testing.T) {
 	}
 	a = b.silent(clock, "a", 0)
 	if next := a.recordDisconnection(); next != 0 {
-		t.Errorf("nothing depends on it, and it is kept again at %s", next)
+		t.Errorf("nothing depends on it, and it is kept again at %s, want 0", next)
 	}
 }
 

@@ -30,7 +30,7 @@ func TestEpochOnAFullDisk(t *testing.T) {
 	b.master.view.Epoch = restored()
 	b.online()
 	if e := b.Epoch(); e.Number != 2 {
-		t.Errorf("it follows epoch %s", e)
+		t.Errorf("epoch = %s", e)
 	}
 	b.edit(func() { full = 0 })
 	b.SendHeartbeat()

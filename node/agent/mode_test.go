@@ -127,9 +127,9 @@ func TestModesDocumentation(t *testing.T) {
 	}
 }
 
-// TestCatchingUp: what waits is said while it does, and a doubt in between
+// TestCatchingUpReportsWaitingEntries: what waits is said while it does, and a doubt in between
 // changes neither that nor since when the node is attached.
-func TestCatchingUp(t *testing.T) {
+func TestCatchingUpReportsWaitingEntries(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, remembering(t, &outbox.Moment{Trusted: true}))
 	b.master.historyErr = errors.New("the disk is full")

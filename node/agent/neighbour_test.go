@@ -59,14 +59,14 @@ func TestContestedPlanIsKept(t *testing.T) {
 				return ""
 			})
 			if kept := b.kept(); kept.Revision != 71 {
-				t.Errorf("on the disk is plan %d", kept.Revision)
+				t.Errorf("on the disk is plan %d, want 71", kept.Revision)
 			}
 			chosen := running(1080, "shop-web-1-old")
 			settle(chosen)
 			b.give(chosen)
 			b.waitConfirm(1080, "")
 			if s := b.Status(); s.Contested != 0 || s.PlanRevision != 1080 {
-				t.Errorf("it stands %+v", s)
+				t.Errorf("unexpected status %+v", s)
 			}
 		})
 	}
@@ -104,7 +104,7 @@ func TestNewerPlanFromNeighborIsApplied(t *testing.T) {
 	b.online()
 	first := workload.FirstEpoch()
 	if err := b.AcceptFromNeighbour(first, *plan(9, "warn"), time.Now()); !errors.Is(err, ErrNotNewer) {
-		t.Errorf("with a master: %v", err)
+		t.Errorf("with a master: %v, want ErrNotNewer", err)
 	}
 	b.master.edit(func(m *fakeMaster) { m.down = errors.New("cut"); m.cut(errors.New("cut")) })
 	b.waitMode(ModeOffline)
@@ -156,6 +156,6 @@ func TestNeighbourOfAnotherHistory(t *testing.T) {
 		t.Errorf("the same work in a newer epoch: %v, plan %d, epoch %d", err, b.Status().PlanRevision, b.Epoch().Number)
 	}
 	if err := b.AcceptFromNeighbour(workload.FirstEpoch(), *running(1080, "shop-web-1-new"), time.Now()); !errors.Is(err, topology.ErrSuperseded) {
-		t.Errorf("an epoch that is over: %v", err)
+		t.Errorf("an epoch that is over: %v, want ErrSuperseded", err)
 	}
 }

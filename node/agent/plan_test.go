@@ -120,7 +120,7 @@ func TestRejectedPlanKeepsPrevious(t *testing.T) {
 				t.Errorf("status = %+v, want online at revision 3 with the error %q", s, why)
 			}
 			if p := b.kept(); p.Revision != 3 {
-				t.Errorf("on disk is plan %d", p.Revision)
+				t.Errorf("on disk is plan %d, want 3", p.Revision)
 			}
 			b.edit(func() { b.refuse = nil })
 			b.give(plan(5, "error"))

@@ -233,7 +233,7 @@ func TestRefusedReportEndsNothing(t *testing.T) {
 	b.waitConfirm(4, "")
 	b.master.edit(func(m *fakeMaster) {
 		if len(m.hellos) != sessions {
-			t.Errorf("it attached %d times more", len(m.hellos)-sessions)
+			t.Errorf("got %d more sessions, want none", len(m.hellos)-sessions)
 		}
 	})
 }

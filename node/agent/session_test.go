@@ -87,7 +87,7 @@ func TestOfflineAndBack(t *testing.T) {
 	b.waitMode(ModeOnline)
 	b.master.edit(func(m *fakeMaster) {
 		if got := m.hellos[len(m.hellos)-1].AppliedRevision; got != 3 {
-			t.Errorf("it attaches with plan %d", got)
+			t.Errorf("applied revision in the hello = %d, want 3", got)
 		}
 	})
 }
@@ -173,7 +173,7 @@ func TestDiscoveredMastersComeFirst(t *testing.T) {
 	b.start()
 	b.waitMode(ModeOnline)
 	if dead != 1 {
-		t.Errorf("it has waited at %d dead addresses", dead)
+		t.Errorf("waited at %d dead addresses, want 1", dead)
 	}
 }
 

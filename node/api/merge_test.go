@@ -185,7 +185,7 @@ func TestFollowedLogsAreOrderedWithinTheWindow(t *testing.T) {
 		time.Sleep(time.Second)
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {
-			t.Errorf("ended with %v", err)
+			t.Errorf("ended with %v, want Canceled", err)
 		}
 		var texts []string
 		for _, h := range got {
@@ -337,7 +337,7 @@ func TestEmptyLogIsRequestedAgain(t *testing.T) {
 				defer cancel()
 				err := f.serve(t, true).AppLogs(ctx, admin, api.AppLogRequest{App: "shop", LogRequest: streamproto.LogRequest{Follow: true, Tail: x.tail}}, func(streamproto.LogLine) error { return nil })
 				if !errors.Is(err, context.DeadlineExceeded) {
-					t.Errorf("ended with %v", err)
+					t.Errorf("ended with %v, want DeadlineExceeded", err)
 				}
 				synctest.Wait() // whoever was asked has said so
 				close(asked)

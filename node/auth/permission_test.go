@@ -55,7 +55,7 @@ func TestAuthorizeMatchesTheSpecification(t *testing.T) {
 		})
 		for _, action := range []Action{"", "*", "nodes:*", "nodes:delete", "NODES:READ"} {
 			if err := Authorize(row.who, action, Cluster()); !errors.Is(err, ErrDenied) {
-				t.Errorf("%s, unknown action %q: %v", row.who, action, err)
+				t.Errorf("%s, unknown action %q: %v, want ErrDenied", row.who, action, err)
 			}
 		}
 	}

@@ -70,7 +70,7 @@ func TestAPIRecordCheck(t *testing.T) {
 		t.Errorf("another's token: %v", err)
 	}
 	if _, err := (APIRecord{}).Check(tok, testNow); !errors.Is(err, ErrTokenUnknown) {
-		t.Errorf("zero record: %v", err)
+		t.Errorf("zero record: %v, want ErrTokenUnknown", err)
 	}
 }
 

@@ -95,7 +95,7 @@ func TestParseSaysWhatIsWrong(t *testing.T) {
 		})
 	}
 	if _, err := ParseAPIToken(good); !errors.Is(err, ErrTokenKind) {
-		t.Errorf("a join token as an API token: %v", err)
+		t.Errorf("a join token as an API token: %v, want ErrTokenKind", err)
 	}
 	if got, err := ParseAPIToken(api.Reveal()); err != nil || got != api {
 		t.Errorf("an API token: %v, %v", got, err)

@@ -129,7 +129,7 @@ func TestFollowOmitsEventsBeforeSince(t *testing.T) {
 		t.Errorf("another line is %q", lines.Text())
 	}
 	if code := <-ended; code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("exit code %d, want 0", code)
 	}
 }
 

@@ -113,7 +113,7 @@ func TestUserCommands(t *testing.T) {
 	for name, c := range map[string]*featuretest.Cluster{"after the removal": c, "without the feature": featuretest.Start(t)} {
 		for _, bearer := range credentials {
 			if p, err := c.Master.Authenticate(t.Context(), bearer); !errors.Is(err, auth.ErrUnauthenticated) {
-				t.Errorf("%s: authenticated as %v, %v", name, p, err)
+				t.Errorf("%s: authenticated as %v, %v, want ErrUnauthenticated", name, p, err)
 			}
 		}
 	}

@@ -171,7 +171,7 @@ func TestExecInATerminal(t *testing.T) {
 	select {
 	case code := <-ended:
 		if code != 4 {
-			t.Errorf("exit code %d", code)
+			t.Errorf("exit code %d, want 4", code)
 		}
 	case <-time.After(terminalTimeout):
 		t.Fatal("it did not end")

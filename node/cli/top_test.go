@@ -49,7 +49,7 @@ func TestTopInATerminal(t *testing.T) {
 	select {
 	case code := <-ended:
 		if code != 0 {
-			t.Errorf("exit code %d", code)
+			t.Errorf("exit code %d, want 0", code)
 		}
 	case <-time.After(terminalTimeout):
 		t.Fatal("it did not end")

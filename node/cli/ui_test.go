@@ -58,6 +58,6 @@ func TestUIRequiresThePrintedURL(t *testing.T) {
 	}
 	interrupt()
 	if code := <-ended; code != 0 {
-		t.Errorf("it ends with %d", code)
+		t.Errorf("it ends with %d, want 0", code)
 	}
 }

@@ -36,7 +36,7 @@ func TestNodesStayReadyDuringRenewal(t *testing.T) {
 		}
 		nodetest.Eventually(t, nodetest.Patience+time.Minute, "a new certificate for "+n.Name, func() error {
 			if got := expires(t, n); !got.After(first[i].Add(30 * time.Second)) {
-				return fmt.Errorf("it still has the one until %s", got)
+				return fmt.Errorf("the certificate still expires at %s, want a renewed one", got)
 			}
 			return nil
 		})
@@ -135,6 +135,6 @@ func clockFarAhead(t *testing.T, c *nodetest.Cluster) {
 		t.Errorf("error = %v, want one about the clock", err)
 	}
 	if left := tree(t, n.Options.DataDir); len(left) > 0 {
-		t.Errorf("it left behind %v", left)
+		t.Errorf("unexpected files remain: %v", left)
 	}
 }

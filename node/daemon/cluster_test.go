@@ -58,7 +58,7 @@ func TestCluster(t *testing.T) {
 				t.Errorf("%s: second Run = %v, want ErrLocked with the data directory", c.Node(i).Name, err)
 			}
 			if err := setup.Reset(bounded(t), o); !errors.Is(err, datadir.ErrLocked) {
-				t.Errorf("reset of %s under its daemon: %v", c.Node(i).Name, err)
+				t.Errorf("reset of %s under its daemon: %v, want ErrLocked", c.Node(i).Name, err)
 			}
 		}
 	})

@@ -44,7 +44,7 @@ func TestOfflineEventsReachTheMasterOnce(t *testing.T) {
 			}
 		}
 		if found != 1 {
-			return fmt.Errorf("it has it %d times: %+v", found, list.Value)
+			return fmt.Errorf("found %d matches, want 1: %+v", found, list.Value)
 		}
 		return nil
 	})

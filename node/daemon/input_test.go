@@ -122,7 +122,7 @@ func TestJoinRefusesInvalidInput(t *testing.T) {
 				t.Errorf("the message is too long or reveals the token: %s", err)
 			}
 			if _, err := os.Stat(n.Options.DataDir); !errors.Is(err, os.ErrNotExist) {
-				t.Errorf("it left behind %v", tree(t, n.Options.DataDir))
+				t.Errorf("unexpected files remain: %v", tree(t, n.Options.DataDir))
 			}
 		})
 	}
@@ -134,7 +134,7 @@ func TestJoinRefusesInvalidInput(t *testing.T) {
 			t.Errorf("Join = %v, want DeadlineExceeded with the master's address", err)
 		}
 		if _, err := setup.Join(deadline, o); !errors.Is(err, context.Canceled) {
-			t.Errorf("cancelled: %v", err)
+			t.Errorf("cancelled: %v, want Canceled", err)
 		}
 	})
 }
@@ -185,7 +185,7 @@ func TestInitRefusesInvalidInput(t *testing.T) {
 			left := tree(t, o.DataDir)
 			delete(left, "lock")
 			if len(left) > 0 {
-				t.Errorf("it left behind %v", left)
+				t.Errorf("unexpected files remain: %v", left)
 			}
 		})
 	}
@@ -231,7 +231,7 @@ func TestForeignDirectoryIsNeverModified(t *testing.T) {
 
 	// Nothing, then a cluster, then nothing again.
 	if err := daemon.Run(bounded(t), o.Options); !errors.Is(err, datadir.ErrNotMember) {
-		t.Errorf("run of nothing: %v", err)
+		t.Errorf("run of nothing: %v, want ErrNotMember", err)
 	}
 	ok(t, setup.Reset(bounded(t), o.Options))
 	traces := func(want bool) {
@@ -254,7 +254,7 @@ func TestForeignDirectoryIsNeverModified(t *testing.T) {
 	}
 	_, err = setup.Join(bounded(t), setup.JoinOptions{Options: o.Options, Master: "127.0.0.1:1", Token: token.Reveal(), Name: "a"})
 	if !errors.Is(err, datadir.ErrMember) {
-		t.Errorf("join of another cluster: %v", err)
+		t.Errorf("join of another cluster: %v, want ErrMember", err)
 	}
 	if !reflect.DeepEqual(before, tree(t, o.DataDir)) {
 		t.Error("the cluster was touched")

@@ -108,7 +108,7 @@ func TestInitFailsCleanlyWithoutPodman(t *testing.T) {
 		t.Errorf("error = %v, want ErrNotReady that mentions join once and has no hint", err)
 	}
 	if _, err := os.Stat(o.DataDir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("it left behind %v, %v", tree(t, o.DataDir), err)
+		t.Errorf("it left behind %v, %v, want ErrNotExist", tree(t, o.DataDir), err)
 	}
 	report, _, err := preflight.Check(bounded(t), o.Options, preflight.CheckOptions{})
 	ok(t, err)

@@ -78,7 +78,7 @@ func TestNodeWithoutGossipStaysReady(t *testing.T) {
 	waitStatus(t, c.Master(), "the alert", func(s api.Status) bool { return len(alerts(s, "DegradedLink")) > 0 })
 	n, err := c.Record(sub)
 	if err != nil || n.Status != topology.StatusReady {
-		t.Errorf("it is %s (%s), %v", n.Status, n.Reasons, err)
+		t.Errorf("node is %s (%s), %v", n.Status, n.Reasons, err)
 	}
 	c.HealMesh()
 	waitAlerts(t, c.Master(), "DegradedLink", 0)

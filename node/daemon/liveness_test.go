@@ -42,7 +42,7 @@ func TestSlowIsNotHung(t *testing.T) {
 		takes.Store(int64(time.Second))
 		close(hung)
 		if got := in(time.Minute); got < 14 {
-			t.Errorf("it answers again: %d signs of life in a minute", got)
+			t.Errorf("got %d heartbeats in a minute after recovery, want at least 14", got)
 		}
 		cancel()
 		time.Sleep(time.Minute) // the last answer comes

@@ -49,7 +49,7 @@ func TestRemovedNodeRejoinsOnlyAfterAReset(t *testing.T) {
 	waitMode(t, lost, "Removed", "sub-2 was removed")
 	ok(t, lost.API().Leave(bounded(t)))
 	if err := setup.Member(lost.Options); !errors.Is(err, datadir.ErrNotMember) {
-		t.Errorf("a removed node that leaves: %v", err)
+		t.Errorf("a removed node that leaves: %v, want ErrNotMember", err)
 	}
 	// It comes back with its old identity, then with a new one.
 	if _, err := setup.Join(bounded(t), c.JoinOptions(sub)); err != nil {
@@ -85,7 +85,7 @@ func TestNodeLeavesAndJoinsAgain(t *testing.T) {
 	}
 	ok(t, silentPort(sub))
 	if err := setup.Member(sub.Options); !errors.Is(err, datadir.ErrNotMember) {
-		t.Errorf("when leave has answered: %v", err)
+		t.Errorf("when leave has answered: %v, want ErrNotMember", err)
 	}
 	select {
 	case <-sub.Ended():
@@ -105,7 +105,7 @@ func TestNodeLeavesAndJoinsAgain(t *testing.T) {
 	}
 	ok(t, sub.Stop())
 	if err := daemon.Run(bounded(t), sub.Options); !errors.Is(err, datadir.ErrNotMember) {
-		t.Errorf("run afterwards: %v", err)
+		t.Errorf("run afterwards: %v, want ErrNotMember", err)
 	}
 	ok(t, os.Remove(sub.Options.DataDir+"/note.txt"))
 	// Join waits for a daemon that is still stopping.
@@ -180,7 +180,7 @@ func TestJoinWaitsForApproval(t *testing.T) {
 		t.Errorf("rejected: %v", err)
 	}
 	if left := tree(t, bad.Options.DataDir); len(left) > 0 {
-		t.Errorf("it left behind %v", left)
+		t.Errorf("unexpected files remain: %v", left)
 	}
 
 	// A board that stops waiting keeps its key and resumes with it.
@@ -188,12 +188,12 @@ func TestJoinWaitsForApproval(t *testing.T) {
 	giveUp(tired)
 	left := tree(t, tired.Options.DataDir)
 	if delete(left, "lock"); len(left) != 1 || left["node.key"] == "" {
-		t.Errorf("it left behind %v", left)
+		t.Errorf("unexpected files remain: %v", left)
 	}
 	waits, err := h.Node(bounded(t), "tired")
 	ok(t, err)
 	if r := waits.Value.Resources; r.CPU == 0 || r.Memory == 0 || r.Disk == 0 {
-		t.Errorf("it asked without its resources: %+v", r)
+		t.Errorf("resources = %+v, want CPU, memory and disk set", r)
 	}
 	// Again, and the master restarts while it waits.
 	again, rejoined := bounded(t), make(chan error, 1)
@@ -234,6 +234,6 @@ func TestJoinWaitsForApproval(t *testing.T) {
 	}
 	left = tree(t, outcast.Options.DataDir)
 	if delete(left, "lock"); len(left) > 0 {
-		t.Errorf("it left behind %v", left)
+		t.Errorf("unexpected files remain: %v", left)
 	}
 }

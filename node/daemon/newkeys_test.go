@@ -226,9 +226,9 @@ func fingerprintOf(t testing.TB, n *nodetest.Node) string {
 	return m.Fingerprint
 }
 
-// TestNewKeysInterrupted copies the data directory at each step of both commands, as a power cut would leave it. Each
+// TestNewKeysSurvivePowerCuts copies the data directory at each step of both commands, as a power cut would leave it. Each
 // copy must start with one complete set of keys, and must take the command again.
-func TestNewKeysInterrupted(t *testing.T) {
+func TestNewKeysSurvivePowerCuts(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.New(t, 2)
 	m, sub := c.Master(), c.Node(1)

@@ -30,7 +30,7 @@ func recoveryKeyOf(t testing.TB, n *nodetest.Node) clusterbackup.Key {
 
 // The only master is destroyed, and the cluster is restored on a new board from a sub's backup. The subs find the new
 // address by themselves.
-func TestAllMastersLost(t *testing.T) {
+func TestSubBackupRestoresCluster(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 3, nodetest.Options{Log: true})
 	burnt, subs := c.Master(), []*nodetest.Node{c.Node(1), c.Node(2)}
@@ -71,7 +71,7 @@ func TestAllMastersLost(t *testing.T) {
 		t.Errorf("restored is %+v", res)
 	}
 	if _, err := os.Stat(fresh.Path(datadir.RestoreFile)); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the backup's snapshot is left: %v", err)
+		t.Errorf("the backup's snapshot is left: %v, want ErrNotExist", err)
 	}
 	for _, sub := range subs {
 		waitState(t, fresh, sub, topology.StatusReady)
@@ -108,7 +108,7 @@ func TestFailedRestoreLeavesNoFiles(t *testing.T) {
 			t.Errorf("%s: error = %v, want %v", name, err, x.want)
 		}
 		if _, err := os.Stat(n.Options.DataDir); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("%s: something is left in the data directory: %v", name, err)
+			t.Errorf("%s: something is left in the data directory: %v, want ErrNotExist", name, err)
 		}
 	}
 	_, err = setup.Restore(t.Context(), setup.RestoreOptions{InitOptions: setup.InitOptions{Options: c.Master().Options, Name: "main"}, Backup: bytes.NewReader(saved.Bytes()), Key: key})

@@ -32,7 +32,7 @@ func TestOnlyNewRecordsNeedTheirFormat(t *testing.T) {
 		c.WantError(err, api.KindConflict, "piccolo on main is too old for probes")
 	}
 	if _, err := set.Update(ctx, records.Writer{}, "a", increment); !errors.Is(err, store.ErrNotFound) {
-		t.Errorf("Update of a missing record: %v", err)
+		t.Errorf("Update of a missing record: %v, want ErrNotFound", err)
 	}
 
 	raw := store.NewCollection[int](c.Master.Store(), "probes", "probe")

@@ -74,7 +74,7 @@ func TestNodeAheadOfTheStoreGetsTheStoredPlan(t *testing.T) {
 	b.beat()
 	p := must[*workload.Plan](t)(c.NextPlan(t.Context(), b.connection, b.id, b.hello.AppliedRevision, ""))
 	if p == nil || p.Revision != newest {
-		t.Errorf("it is given %+v, the newest is %d", p, newest)
+		t.Errorf("plan = %+v, want revision %d", p, newest)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestDamagedClusterRecordBlocksPlansAndJoins(t *testing.T) {
 	before := c.revision()
 	c.restart()
 	if _, err := c.Register(t.Context(), "", newBoard(t, c, "stranger").registration(c.token(auth.JoinOptions{}))); !errors.Is(err, apps.ErrNoCluster) {
-		t.Errorf("register: %v", err)
+		t.Errorf("register: %v, want ErrNoCluster", err)
 	}
 	if ttl := c.leaseTTL(); ttl < topology.MissedHeartbeats*topology.DefaultHeartbeatInterval {
 		t.Errorf("nodes may be silent for %s only", ttl)

@@ -114,7 +114,7 @@ func TestRemovedNodeIsListedUntilItsExclusiveMoves(t *testing.T) {
 	p.silence()
 	p.monitor.Expire(t.Context(), p.has.id)
 	if n := p.node(p.has.id); n.Status != topology.StatusTerminating {
-		t.Fatalf("it is %q", n.Status)
+		t.Fatalf("node is %q, want StatusTerminating", n.Status)
 	}
 	runtest.OK(t, p.apps.RemoveApp(t.Context(), "shop", apps.Change{}))
 	eventually(t, "the record goes", func() string { return p.node(p.has.id).ID })

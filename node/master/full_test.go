@@ -17,7 +17,7 @@ func TestFullDiskDefersAllButUrgentReports(t *testing.T) {
 	b := c.ready("kitchen")
 	c.full.Store(true)
 	if _, err := c.EditNode(t.Context(), b.id, func(n *topology.Node) error { n.Labels = map[string]string{"a": "b"}; return nil }); !errors.Is(err, store.ErrDiskFull) {
-		t.Fatalf("an administrator's change: %v", err)
+		t.Fatalf("an administrator's change: %v, want ErrDiskFull", err)
 	}
 	b.sendReport(topology.ReasonDiskPressure)
 	c.waitStatus(b.id, topology.StatusNotReady, topology.ReasonDiskPressure)

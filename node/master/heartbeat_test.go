@@ -104,7 +104,7 @@ func TestReportedConditionsChangeTheNodeState(t *testing.T) {
 	b.sendReport()
 	c.waitStatus(b.id, topology.StatusReady)
 	if _, err := c.SignalNode(t.Context(), b.id, topology.SignalResume, "admin"); !errors.Is(err, topology.ErrTransition) {
-		t.Errorf("resume of a Ready node: %v", err)
+		t.Errorf("resume of a Ready node: %v, want ErrTransition", err)
 	}
 }
 
@@ -202,7 +202,7 @@ func TestHeartbeatsHoldTheLease(t *testing.T) {
 		t.Error("there was another lease, so it ran out in between")
 	}
 	if n := c.node(b.id); n.Status != topology.StatusReady {
-		t.Errorf("it is %s: %s", n.Status, n.Reasons)
+		t.Errorf("node is %s: %s, want StatusReady", n.Status, n.Reasons)
 	}
 }
 
@@ -273,7 +273,7 @@ func TestClockSkewIsAnAlert(t *testing.T) {
 		})
 	}
 	if n := c.node(b.id); n.Status != topology.StatusReady {
-		t.Errorf("for a wrong clock it is %s", n.Status)
+		t.Errorf("for a wrong clock it is %s, want StatusReady", n.Status)
 	}
 }
 
@@ -292,7 +292,7 @@ func TestDelayedReportDoesNotReplaceANewerOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := c.Report(t.Context(), b.connection, b.report(topology.ReasonDiskPressure)); !errors.Is(err, sessions.ErrReplaced) {
-		t.Errorf("an old report: %v", err)
+		t.Errorf("an old report: %v, want ErrReplaced", err)
 	}
 	if r := must[store.Record[workload.Report]](t)(c.reports.Collection.Get(t.Context(), b.id)); r.Value.PodmanVersion != newer.PodmanVersion {
 		t.Errorf("the report is %+v", r.Value)
@@ -354,13 +354,13 @@ func TestOutdatedNodeCannotBecomeAMaster(t *testing.T) {
 	}
 	c.change(b.id, func(n *topology.Node) { n.Format = -1 })
 	if _, err := c.SetRole(t.Context(), b.id, topology.RoleMaster); !errors.Is(err, topology.ErrOutdated) {
-		t.Errorf("promoted: %v", err)
+		t.Errorf("promoted: %v, want ErrOutdated", err)
 	}
 	other := newBoard(t, c, "cellar")
 	r := other.registration(c.token(auth.JoinOptions{Role: topology.RoleMaster}))
 	r.Role, r.Format = topology.RoleMaster, -1
 	if _, err := c.Register(t.Context(), other.id, r); !errors.Is(err, topology.ErrOutdated) {
-		t.Errorf("joined: %v", err)
+		t.Errorf("joined: %v, want ErrOutdated", err)
 	}
 	r.Format = 0
 	must[workload.Admission](t)(c.Register(t.Context(), other.id, r))

@@ -74,7 +74,7 @@ func TestNodeContinuesOnAnotherBoard(t *testing.T) {
 	old.detach()
 	spare := old.cardIn("spare", "10.0.0.9")
 	if err := spare.refused(); !errors.Is(err, topology.ErrIdentityInUse) {
-		t.Errorf("while the old board answers in the mesh: %v", err)
+		t.Errorf("while the old board answers in the mesh: %v, want ErrIdentityInUse", err)
 	}
 	c.mesh.lose(old.id, gossip.ErrUnreachable)
 	spare.attach()
@@ -83,7 +83,7 @@ func TestNodeContinuesOnAnotherBoard(t *testing.T) {
 	}
 	c.waitForEvent("BoardReplaced kitchen")
 	if err := old.refused(); !errors.Is(err, topology.ErrIdentityInUse) {
-		t.Errorf("the old board, which is back: %v", err)
+		t.Errorf("the old board, which is back: %v, want ErrIdentityInUse", err)
 	}
 	spare.detach()
 	c.mesh.lose(old.id, nil)
@@ -134,7 +134,7 @@ func TestInstanceProvesNothing(t *testing.T) {
 	thief := newBoard(t, c, "thief")
 	thief.id, thief.hello, thief.connection = b.id, b.hello, "10.0.0.66:4711"
 	if err := thief.refused(); !errors.Is(err, topology.ErrIdentityInUse) {
-		t.Errorf("refused with %v", err)
+		t.Errorf("refused with %v, want ErrIdentityInUse", err)
 	}
 	b.beat()
 }
@@ -150,7 +150,7 @@ func TestLastCallsOfTheOldConnectionRaiseNoAlert(t *testing.T) {
 	again.id, again.key, again.hello, again.connection = b.id, b.key, b.hello, "10.0.0.2:2"
 	again.attach()
 	if _, err := c.Heartbeat(t.Context(), b.connection, b.heartbeat()); !errors.Is(err, topology.ErrTransition) {
-		t.Errorf("a late heartbeat: %v", err)
+		t.Errorf("a late heartbeat: %v, want ErrTransition", err)
 	}
 	again.beat()
 	if list := c.Alerts(); len(list) > 0 {
@@ -174,7 +174,7 @@ func TestNewerEpochCountsOnlyFromAProvenNode(t *testing.T) {
 			t.Errorf("%s without a proof: got %v and reports %q, want ErrSuperseded and no report", b.name, err, reported)
 		}
 		if err := b.refused(); !errors.Is(err, topology.ErrSuperseded) {
-			t.Errorf("the session of %s: %v", b.name, err)
+			t.Errorf("the session of %s: %v, want ErrSuperseded", b.name, err)
 		}
 	}
 	if !slices.Equal(reported, []string{"kitchen 2"}) {
@@ -224,7 +224,7 @@ func TestClusterIsFull(t *testing.T) {
 		must[workload.Admission](t)(c.Register(t.Context(), "", newBoard(t, c, fmt.Sprint("n", i)).registration(token)))
 	}
 	if _, err := c.Register(t.Context(), "", newBoard(t, c, "one-more").registration(token)); !errors.Is(err, topology.ErrClusterFull) {
-		t.Errorf("node %d: %v", maxNodes+1, err)
+		t.Errorf("node %d: %v, want ErrClusterFull", maxNodes+1, err)
 	}
 }
 

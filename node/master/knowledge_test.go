@@ -115,7 +115,7 @@ func TestNotFreshBeforeReady(t *testing.T) {
 		t.Fatal("the mirrors were not filled")
 	}
 	if err := m.Fresh(t.Context()); !errors.Is(err, topology.ErrBehind) {
-		t.Errorf("before it is ready: %v", err)
+		t.Errorf("before it is ready: %v, want ErrBehind", err)
 	}
 	close(m.ready)
 	eventually(t, "fresh once it is ready", func() string {

@@ -60,7 +60,7 @@ func TestBrokenSessionAloneIsNoLoss(t *testing.T) {
 	runtest.Until(t, "the question", func() bool { return c.mesh.questions(b.id) != asked })
 	b.attach()
 	if n := c.node(b.id); n.Status != topology.StatusReady || c.degraded() {
-		t.Errorf("it is %s, and the link bad: %v", n.Status, c.degraded())
+		t.Errorf("node is %s, and the link bad: %v", n.Status, c.degraded())
 	}
 }
 
@@ -74,7 +74,7 @@ func TestNodeWithABlockedMeshPortStaysReady(t *testing.T) {
 	c.alerted(true)
 	want := []topology.Link{{From: "main", To: "kitchen"}}
 	if n := c.node(b.id); n.Status != topology.StatusReady || !slices.Equal(n.Degraded, want) {
-		t.Errorf("it is %s, degraded: %v", n.Status, n.Degraded)
+		t.Errorf("node is %s, degraded: %v", n.Status, n.Degraded)
 	}
 	b.beat()
 	if !c.degraded() {
@@ -141,7 +141,7 @@ func TestOwnLinkDownBlamesNoOtherNode(t *testing.T) {
 	b.detach() // its own connections break too
 	runtest.Until(t, "the second question", func() bool { return c.mesh.questions(b.id) >= 2 })
 	if n := c.node(b.id); n.Status != topology.StatusReady || c.degraded() {
-		t.Errorf("it is %s (%s)", n.Status, n.Reasons)
+		t.Errorf("node is %s (%s)", n.Status, n.Reasons)
 	}
 }
 

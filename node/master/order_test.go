@@ -51,7 +51,7 @@ func TestNodeRemovedWhileAttachingIsRefused(t *testing.T) {
 	b.detach()
 	must[topology.Node](t)(c.SignalNode(t.Context(), b.id, topology.SignalRemove, "admin"))
 	if err := <-refused; !errors.Is(err, topology.ErrRemoved) {
-		t.Errorf("refused with %v", err)
+		t.Errorf("refused with %v, want ErrRemoved", err)
 	}
 	if c.sessions.Get(b.id) != nil {
 		t.Error("it has a session")
@@ -75,7 +75,7 @@ func TestReportBesideRemovalLeavesNothingBehind(t *testing.T) {
 		both.Wait()
 		eventually(t, "its record goes", func() string { return c.node(b.id).ID })
 		if _, err := c.reports.Collection.Get(t.Context(), b.id); !errors.Is(err, store.ErrNotFound) {
-			t.Errorf("its report: %v", err)
+			t.Errorf("its report: %v, want ErrNotFound", err)
 		}
 	}
 }
@@ -125,7 +125,7 @@ func TestSubIsNoServer(t *testing.T) {
 	roots.AppendCertsFromPEM(a.CA)
 	for _, name := range []string{"10.0.0.1", "localhost", "main"} {
 		if _, err := crt.Verify(x509.VerifyOptions{Roots: roots, DNSName: name}); err == nil {
-			t.Errorf("it passes for %s", name)
+			t.Errorf("the certificate is valid for %s, want it rejected", name)
 		}
 	}
 	if _, err := crt.Verify(x509.VerifyOptions{Roots: roots}); err == nil {

@@ -33,7 +33,7 @@ func TestPaceAllowsBurstsAndLimitsSteadyChanges(t *testing.T) {
 		t.Errorf("%d writes in a day, %d are allowed", passed, most)
 	}
 	if wait := newRateLimit(reportEvery).reserve(start, 1000); wait != 0 {
-		t.Errorf("a cost above the burst never passes: %s", wait)
+		t.Errorf("a cost above the burst never passes: %s, want 0", wait)
 	}
 }
 

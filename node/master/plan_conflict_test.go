@@ -78,7 +78,7 @@ func TestContestedPlanWaitsForAnAdministrator(t *testing.T) {
 	})
 	for _, wrong := range []int64{0, own - 1, own + 1} {
 		if _, err := c.AcceptPlan(t.Context(), b.id, wrong); !errors.Is(err, topology.ErrTransition) {
-			t.Errorf("plan %d is given up: %v", wrong, err)
+			t.Errorf("plan %d is given up: %v, want ErrTransition", wrong, err)
 		}
 	}
 	n := must[topology.Node](t)(c.AcceptPlan(t.Context(), b.id, own))
@@ -95,7 +95,7 @@ func TestContestedPlanWaitsForAnAdministrator(t *testing.T) {
 	b.beat()
 	eventually(t, "the alert's end", alert)
 	if _, err := c.AcceptPlan(t.Context(), b.id, own); !errors.Is(err, topology.ErrTransition) {
-		t.Errorf("a second time: %v", err)
+		t.Errorf("a second time: %v, want ErrTransition", err)
 	}
 }
 
@@ -122,7 +122,7 @@ func TestNodeGetsOthersSealedPlansOnce(t *testing.T) {
 		t.Errorf("NewestPlan = %d, want %d", reply.NewestPlan, newest)
 	}
 	if got, _, err := c.SealedPlans(t.Context(), a.connection, a.id, map[string]int64{b.id: newest}); err != nil || len(got) != 0 {
-		t.Errorf("it has it, and is given %q, %v", got, err)
+		t.Errorf("SealedPlans for an up-to-date node = %q, %v; want none", got, err)
 	}
 	if _, _, err := c.SealedPlans(t.Context(), "10.0.0.9:1", a.id, nil); err == nil {
 		t.Error("another connection is given them too")
@@ -145,7 +145,7 @@ func TestNewEpochDelaysExclusiveInstances(t *testing.T) {
 	}
 	p.began(p.wall.now(), 1, 2)
 	if lease := p.has.beat().Lease; lease != 0 {
-		t.Errorf("a node that does not run it yet has a lease of %s", lease)
+		t.Errorf("a node that does not run it yet has a lease of %s, want 0", lease)
 	}
 	if lease := p.other.beat().Lease; lease == 0 {
 		t.Error("a node without exclusive instances has no lease")
@@ -162,7 +162,7 @@ func TestNewEpochDelaysExclusiveInstances(t *testing.T) {
 	p.has.detach()
 	p.has.attach()
 	if lease := p.has.beat().Lease; lease != 0 {
-		t.Errorf("what it said before counts in a new session: %s", lease)
+		t.Errorf("lease in a new session = %s, want 0", lease)
 	}
 	p.wall.advance(quietWithin + time.Minute)
 	if lease := p.has.beat().Lease; lease == 0 {
@@ -177,7 +177,7 @@ func TestUnknownCertifiedNodeIsReported(t *testing.T) {
 	stranger := newBoard(t, c, "stranger")
 	c.began(c.wall.now(), 1, 2)
 	if err := stranger.refused(); !errors.Is(err, topology.ErrUnknownNode) {
-		t.Errorf("the node got the error %v", err)
+		t.Errorf("the node got the error %v, want ErrUnknownNode", err)
 	}
 	id := alertID(unknownNode, stranger.id)
 	eventually(t, "the alert", func() string {

@@ -50,7 +50,7 @@ func TestNodeIsNotUnknownWithoutQuorum(t *testing.T) {
 	}()
 	_, err := m.member(t.Context(), "n-x")
 	if lost := <-healed; !errors.Is(lost, store.ErrNoQuorum) {
-		t.Fatalf("the masters are cut off, and a read gives %v", lost)
+		t.Fatalf("the masters are cut off, and a read gives %v, want ErrNoQuorum", lost)
 	}
 	if errors.Is(err, topology.ErrUnknownNode) {
 		t.Errorf("a node of the cluster is refused: %v", err)

@@ -90,7 +90,7 @@ func TestTokensAreListedExpiredAndDeleted(t *testing.T) {
 	id := strings.Split(long, ".")[2]
 	runtest.OK(t, c.DeleteToken(t.Context(), id))
 	if err := c.DeleteToken(t.Context(), id); !errors.Is(err, store.ErrNotFound) {
-		t.Errorf("deleted twice: %v", err)
+		t.Errorf("deleted twice: %v, want ErrNotFound", err)
 	}
 	if err := c.DeleteToken(t.Context(), "../nodes/x y"); err == nil {
 		t.Error("a key that is none was accepted")
@@ -120,7 +120,7 @@ func TestPutTopologyRefusesAnOldRevision(t *testing.T) {
 		t.Errorf("PutTopology = %+v, want the name cabin, a newer revision and main as the only master", got)
 	}
 	if _, err := c.PutTopology(t.Context(), next); !errors.Is(err, topology.ErrTransition) {
-		t.Errorf("an old revision: %v", err)
+		t.Errorf("an old revision: %v, want ErrTransition", err)
 	}
 	next.Revision, next.Name = 0, "hut"
 	if got := must[topology.ClusterTopology](t)(c.PutTopology(t.Context(), next)); got.Name != "hut" {
@@ -194,7 +194,7 @@ func TestReplacedMasterLeavesNoAlert(t *testing.T) {
 		}
 	}
 	if err := c.AcknowledgeAlert(t.Context(), alertID("Test", b.id)); !errors.Is(err, topology.ErrTransition) {
-		t.Errorf("that of a node of the cluster: %v", err)
+		t.Errorf("that of a node of the cluster: %v, want ErrTransition", err)
 	}
 	if err := c.AcknowledgeAlert(t.Context(), alertID("Test", "n-gone")); err != nil {
 		t.Error(err)

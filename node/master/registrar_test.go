@@ -71,7 +71,7 @@ func TestRegisterAdmitsANode(t *testing.T) {
 	}
 	r.Role = topology.RoleMaster
 	if _, err := c.Register(t.Context(), r.NodeID, r); !errors.Is(err, store.ErrConflict) {
-		t.Errorf("a sub came back as a master: %v", err)
+		t.Errorf("a sub came back as a master: %v, want ErrConflict", err)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestInvalidRegistrationIsRefused(t *testing.T) {
 	runtest.OK(t, err)
 	b := newBoard(t, c, "newcomer")
 	if _, err := c.Register(t.Context(), b.id, b.registration(strings.Replace(forged.Reveal(), record.ID, id, 1))); !errors.Is(err, auth.ErrDenied) {
-		t.Errorf("forged: %v", err)
+		t.Errorf("forged: %v, want ErrDenied", err)
 	}
 }
 
@@ -234,7 +234,7 @@ func TestPendingNodeExpires(t *testing.T) {
 	must[workload.Admission](t)(c.Register(t.Context(), r.NodeID, r))
 	c.monitor.Expire(t.Context(), b.id) // as its timer does after an hour
 	if n := c.node(b.id); n.ID != "" {
-		t.Errorf("it still waits: %+v", n)
+		t.Errorf("pending node = %+v, want it removed", n)
 	}
 }
 
@@ -251,7 +251,7 @@ func TestRenewalNeedsTheNodesOwnKey(t *testing.T) {
 		t.Errorf("the new certificate is of %+v", peer)
 	}
 	if _, _, err := c.Renew(t.Context(), b.connection, b.id, must[[]byte](t)(other.key.CSR())); !errors.Is(err, topology.ErrInvalid) {
-		t.Errorf("a certificate for another key: %v", err)
+		t.Errorf("a certificate for another key: %v, want ErrInvalid", err)
 	}
 	if _, _, err := c.Renew(t.Context(), b.connection, other.id, must[[]byte](t)(other.key.CSR())); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("certificate for an unknown node: got %v, want a refusal", err)

@@ -18,7 +18,7 @@ func TestRemovedNodeIsNotifiedAndRefused(t *testing.T) {
 	b := c.ready("kitchen")
 	n := must[topology.Node](t)(c.SignalNode(t.Context(), b.id, topology.SignalRemove, "admin root"))
 	if n.Status != topology.StatusTerminating {
-		t.Errorf("it is %s", n.Status)
+		t.Errorf("node is %s, want StatusTerminating", n.Status)
 	}
 	notice := b.await("the notice", func(n workload.Notice) bool { return n.Removed != "" })
 	if !strings.Contains(notice.Removed, "removed by admin root") {
@@ -67,11 +67,11 @@ func TestRemovalCompletesAfterTheGracePeriod(t *testing.T) {
 	b := c.ready("kitchen")
 	must[topology.Node](t)(c.SignalNode(t.Context(), b.id, topology.SignalRemove, "admin"))
 	if n := c.node(b.id); n.Status != topology.StatusTerminating {
-		t.Fatalf("it is %s", n.Status)
+		t.Fatalf("node is %s, want StatusTerminating", n.Status)
 	}
 	c.monitor.Expire(t.Context(), b.id) // as its timer does
 	if n := c.node(b.id); n.ID != "" {
-		t.Errorf("it stays: %+v", n)
+		t.Errorf("node = %+v, want it removed", n)
 	}
 }
 
@@ -81,12 +81,12 @@ func TestSubCanLeaveButTheOnlyMasterCannot(t *testing.T) {
 	b := c.ready("kitchen")
 	runtest.OK(t, c.Leave(t.Context(), b.connection, b.id))
 	if n := c.node(b.id); n.ID != "" {
-		t.Errorf("it stays: %+v", n)
+		t.Errorf("node = %+v, want it removed", n)
 	}
 	select {
 	case err := <-b.ended:
 		if !errors.Is(err, topology.ErrRemoved) {
-			t.Errorf("its session ended with %v", err)
+			t.Errorf("its session ended with %v, want ErrRemoved", err)
 		}
 	case <-time.After(testTimeout):
 		t.Error("its session stays")

@@ -27,7 +27,7 @@ func TestRenameReservesTheOldName(t *testing.T) {
 	}
 	masters(0)
 	if _, err := rename(one.id, "kitchen"); !errors.Is(err, topology.ErrOutdated) {
-		t.Errorf("with a master that would forget the old name: %v", err)
+		t.Errorf("with a master that would forget the old name: %v, want ErrOutdated", err)
 	}
 	masters(1)
 	n, err := rename(one.id, "kitchen")

@@ -23,13 +23,13 @@ func TestNewNodeIsReadyOnceItAppliesItsPlan(t *testing.T) {
 	b.sendReport()
 	b.beat()
 	if n := c.node(b.id); n.Status != topology.StatusInitializing {
-		t.Fatalf("it is %s before it has applied its plan", n.Status)
+		t.Fatalf("node is %s before it has applied its plan", n.Status)
 	}
 	b.applyPlans()
 	c.waitStatus(b.id, topology.StatusReady)
 	n := c.node(b.id)
 	if n.AppliedRevision != n.PlanRevision || n.PlanRevision == 0 || n.LastHeartbeat == nil || n.Usage == nil || n.Usage.Load1 != 0.5 {
-		t.Errorf("what is only in memory: %+v", n)
+		t.Errorf("node = %+v, want the applied revision, last heartbeat and usage", n)
 	}
 	c.waitForEvent("NodeStatus kitchen Ready")
 	list := c.Containers(b.id)
@@ -71,7 +71,7 @@ func TestLateNodeRecoversOnlyOnceConfigured(t *testing.T) {
 	b.beat()
 	b.sendReport()
 	if n := c.node(b.id); n.Status != topology.StatusNotReady {
-		t.Errorf("it is %s and has no plan", n.Status)
+		t.Errorf("node is %s and has no plan", n.Status)
 	}
 	b.applyPlans()
 	c.waitStatus(b.id, topology.StatusReady)
@@ -169,7 +169,7 @@ func TestNewerSessionOfTheSameRunReplacesTheOlder(t *testing.T) {
 	select {
 	case err := <-older:
 		if !errors.Is(err, sessions.ErrReplaced) {
-			t.Errorf("the older session ended with %v", err)
+			t.Errorf("the older session ended with %v, want ErrReplaced", err)
 		}
 	case <-time.After(testTimeout):
 		t.Fatal("the older session stays")
@@ -179,7 +179,7 @@ func TestNewerSessionOfTheSameRunReplacesTheOlder(t *testing.T) {
 		t.Errorf("%d sessions", counts.Sessions)
 	}
 	if n := c.node(b.id); n.Status != topology.StatusReady {
-		t.Errorf("it is %s for changing its network", n.Status)
+		t.Errorf("node is %s for changing its network", n.Status)
 	}
 }
 
@@ -191,7 +191,7 @@ func TestStolenIdentityIsRefusedAndReported(t *testing.T) {
 	thief.hello = b.hello
 	thief.hello.Instance, thief.hello.IP = "run-2", "10.0.0.66"
 	if err := thief.refused(); !errors.Is(err, topology.ErrIdentityInUse) {
-		t.Errorf("refused with %v", err)
+		t.Errorf("refused with %v, want ErrIdentityInUse", err)
 	}
 	alert := workload.Alert{}
 	eventually(t, "the alert", func() string {
@@ -219,7 +219,7 @@ func TestStolenIdentityIsRefusedAndReported(t *testing.T) {
 	b.detach()
 	thief.hello.MachineID = "m-thief"
 	if err := thief.refused(); !errors.Is(err, topology.ErrIdentityInUse) {
-		t.Errorf("another machine was refused with %v", err)
+		t.Errorf("another machine was refused with %v, want ErrIdentityInUse", err)
 	}
 }
 
@@ -290,7 +290,7 @@ func TestContainerStatsComeFromTheNode(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if _, err := c.ContainerStats(ctx, b.id); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("of a node that sleeps: %v", err)
+		t.Errorf("of a node that sleeps: %v, want DeadlineExceeded", err)
 	}
 	if _, err := c.ContainerStats(t.Context(), "n-other"); err == nil || !strings.Contains(err.Error(), "not attached") {
 		t.Errorf("of a node that is not there: %v", err)

@@ -29,7 +29,7 @@ func TestSingleUseTokenAdmitsOneNode(t *testing.T) {
 		return err
 	}
 	if err := register(newBoard(t, c, "taken")); !errors.Is(err, store.ErrExists) {
-		t.Fatalf("a name that is taken: %v", err)
+		t.Fatalf("a name that is taken: %v, want ErrExists", err)
 	}
 	first := newBoard(t, c, "first")
 	for range 2 { // the answer may be lost
@@ -38,7 +38,7 @@ func TestSingleUseTokenAdmitsOneNode(t *testing.T) {
 		}
 	}
 	if err := register(newBoard(t, c, "second")); !errors.Is(err, auth.ErrTokenUsed) {
-		t.Errorf("a second board: %v", err)
+		t.Errorf("a second board: %v, want ErrTokenUsed", err)
 	}
 
 	// A master of format 0 reads the record without its limit.
@@ -46,7 +46,7 @@ func TestSingleUseTokenAdmitsOneNode(t *testing.T) {
 	old := must[store.Record[auth.JoinRecord]](t)(c.tokens.Get(t.Context(), parsed.ID)).Value
 	old.Once, old.UsedBy = false, ""
 	if err := old.Check(parsed, topology.RoleSub, c.wall.now()); !errors.Is(err, auth.ErrTokenUnknown) {
-		t.Errorf("without its limit: %v", err)
+		t.Errorf("without its limit: %v, want ErrTokenUnknown", err)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestSingleUseTokenPromotesOneMaster(t *testing.T) {
 		}
 		c.change(b.id, func(n *topology.Node) { n.Role, n.Seat, n.APIPort = topology.RoleSub, topology.SeatNone, 0 })
 		if _, err := c.Register(t.Context(), b.id, r); !errors.Is(err, auth.ErrTokenUsed) {
-			t.Errorf("the %s, as a sub again: %v", try.name, err)
+			t.Errorf("the %s, as a sub again: %v, want ErrTokenUsed", try.name, err)
 		}
 	}
 }

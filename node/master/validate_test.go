@@ -65,7 +65,7 @@ func TestNodeMessagesAreBounded(t *testing.T) {
 		}
 	}
 	if _, err := c.NextPlan(t.Context(), b.connection, b.id, -1, ""); !errors.Is(err, topology.ErrInvalid) {
-		t.Errorf("a plan that can never be made is confirmed: %v", err)
+		t.Errorf("a plan that can never be made is confirmed: %v, want ErrInvalid", err)
 	}
 	r := b.report()
 	r.Containers[0].Name, r.Containers[0].Labels = "web\x1b[2J", map[string]string{}
@@ -83,12 +83,12 @@ func TestNodeMessagesAreBounded(t *testing.T) {
 	}
 	r.Alerts = make([]workload.Alert, 65)
 	if err := c.Report(t.Context(), b.connection, r); !errors.Is(err, topology.ErrInvalid) {
-		t.Errorf("too many alerts: %v", err)
+		t.Errorf("too many alerts: %v, want ErrInvalid", err)
 	}
 	r = b.report()
 	r.PodmanVersion = "5\n"
 	if err := c.Report(t.Context(), b.connection, r); !errors.Is(err, topology.ErrInvalid) {
-		t.Errorf("a version of two lines: %v", err)
+		t.Errorf("a version of two lines: %v, want ErrInvalid", err)
 	}
 }
 

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestProbe: a server that answers every other question.
-func TestProbe(t *testing.T) {
+// TestProbeDetectsLostAnswers: a server that answers every other question.
+func TestProbeDetectsLostAnswers(t *testing.T) {
 	c, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

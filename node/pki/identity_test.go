@@ -18,17 +18,17 @@ func TestIdentityIsCreatedOnceAndKeptPrivate(t *testing.T) {
 	ca := newCA(t, "home", clock)
 	dir := t.TempDir()
 	if _, err := LoadIdentity(dir); !errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("an empty folder: %v", err)
+		t.Fatalf("an empty folder: %v, want ErrNotExist", err)
 	}
 	id, err := CreateKey(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := CreateKey(dir); !errors.Is(err, fs.ErrExist) {
-		t.Fatalf("a second key: %v", err)
+		t.Fatalf("a second key: %v, want ErrExist", err)
 	}
 	if _, err := NewSource(id, clock); !errors.Is(err, ErrNoCertificate) {
-		t.Fatalf("a source without a certificate: %v", err)
+		t.Fatalf("a source without a certificate: %v, want ErrNoCertificate", err)
 	}
 	half, err := LoadIdentity(dir)
 	if err != nil || half.Certificate() != nil || half.ID() != id.ID() || !nodeIDPattern.MatchString(id.ID()) {
@@ -162,7 +162,7 @@ func TestSaveCertificateRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := fresh.SaveCertificate(chain, nil); !errors.Is(err, ErrNoCertificate) {
-		t.Errorf("a first certificate without a CA: %v", err)
+		t.Errorf("a first certificate without a CA: %v, want ErrNoCertificate", err)
 	}
 }
 
@@ -176,7 +176,7 @@ func TestCAFilesAreCheckedAndNotOverwritten(t *testing.T) {
 		}
 	}
 	if err := other.Save(dir); !errors.Is(err, fs.ErrExist) {
-		t.Errorf("another authority over it: %v", err)
+		t.Errorf("another authority over it: %v, want ErrExist", err)
 	}
 	back, err := LoadCA(dir, clock)
 	if err != nil || back.Fingerprint() != ca.Fingerprint() || back.Cluster() != "home" || len(ca.Fingerprint()) != 32 {
@@ -188,7 +188,7 @@ func TestCAFilesAreCheckedAndNotOverwritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := LoadCA(dir, clock); !errors.Is(err, ErrPermissions) {
-		t.Errorf("open to others: %v", err)
+		t.Errorf("open to others: %v, want ErrPermissions", err)
 	}
 	if err := os.Chmod(key, 0o600); err != nil {
 		t.Fatal(err)
@@ -197,7 +197,7 @@ func TestCAFilesAreCheckedAndNotOverwritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := LoadCA(dir, clock); !errors.Is(err, ErrWrongKey) {
-		t.Errorf("another's certificate: %v", err)
+		t.Errorf("another's certificate: %v, want ErrWrongKey", err)
 	}
 	if _, err := NewCA("Not A Name", clock); err == nil {
 		t.Error("a name that is none was accepted")

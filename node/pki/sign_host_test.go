@@ -26,7 +26,7 @@ func TestHostCertificateIsNoNodeIdentity(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := CertificatePeer(pair.Leaf); !errors.Is(err, ErrNotPiccolo) {
-		t.Errorf("as a node: %v", err)
+		t.Errorf("as a node: %v, want ErrNotPiccolo", err)
 	}
 	for _, host := range []string{MasterDNSName, "*.example.org", ""} {
 		if _, err := ca.SignHost(host); err == nil {

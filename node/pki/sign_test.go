@@ -111,7 +111,7 @@ func TestBadRequestsAreNotSigned(t *testing.T) {
 		}
 	}
 	if _, err := ca.SignNode(good, NodeProfile{ID: "n-000000000000", Role: topology.RoleSub}); !errors.Is(err, ErrWrongKey) {
-		t.Errorf("another's id: %v", err)
+		t.Errorf("another's id: %v, want ErrWrongKey", err)
 	}
 }
 
@@ -171,7 +171,7 @@ func TestCAAndWrongClocks(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := NewCA("home", late); !errors.Is(err, ErrClock) {
-		t.Errorf("made in 2099: %v", err)
+		t.Errorf("made in 2099: %v, want ErrClock", err)
 	}
 	ca.clock = late
 	id, err := CreateKey(t.TempDir())
@@ -179,6 +179,6 @@ func TestCAAndWrongClocks(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := ca.SignNode(request(t, id), NodeProfile{ID: id.ID(), Role: topology.RoleSub}); !errors.Is(err, ErrClock) {
-		t.Errorf("signed in 2099: %v", err)
+		t.Errorf("signed in 2099: %v, want ErrClock", err)
 	}
 }

@@ -101,7 +101,7 @@ func TestMemberAndMasterIdentifyEachOther(t *testing.T) {
 		t.Errorf("the client saw %+v, %v", p, err)
 	}
 	if _, err := PeerID(state); !errors.Is(err, ErrBadCertificate) {
-		t.Errorf("PeerID took a chain that crypto/tls has not verified: %v", err)
+		t.Errorf("PeerID took a chain that crypto/tls has not verified: %v, want ErrBadCertificate", err)
 	}
 	saw := <-seen
 	want, _ := CertificatePeer(sub.Certificate())
@@ -124,14 +124,14 @@ func TestClientMayConnectWithoutCertificate(t *testing.T) {
 			t.Errorf("%s: dial = %v, want success", name, err)
 		}
 		if _, err := PeerID((<-seen).state); !errors.Is(err, ErrNoCertificate) {
-			t.Errorf("%s: the server saw %v", name, err)
+			t.Errorf("%s: the server saw %v, want ErrNoCertificate", name, err)
 		}
 	}
 	if _, err := ClientTLS(ClientOptions{Clock: clock}); err == nil {
 		t.Error("a client without a CA was made")
 	}
 	if _, err := ClientTLS(ClientOptions{CA: sub.Current(), Clock: clock}); !errors.Is(err, ErrBadCertificate) {
-		t.Errorf("a node's certificate as the CA: %v", err)
+		t.Errorf("a node's certificate as the CA: %v, want ErrBadCertificate", err)
 	}
 }
 
@@ -233,7 +233,7 @@ func TestWhatDoesNotSpeakTLS(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if _, err := Dial(ctx, silent.Addr().String(), config); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("a port that never answers: %v", err)
+		t.Errorf("a port that never answers: %v, want DeadlineExceeded", err)
 	}
 	silent.Close()
 	if _, err := Dial(t.Context(), silent.Addr().String(), config); err == nil {
@@ -320,7 +320,7 @@ func TestSubIsAcceptedOnlyAsTheNamedNeighbour(t *testing.T) {
 	}
 	address, seen := serve(t, ServerTLS(newSource(t, server, clock), clock))
 	if _, err := dial(t, address, clientTLS(t, ClientOptions{Source: client, Clock: clock})); !errors.Is(err, ErrNotAMaster) {
-		t.Errorf("a sub as a master: %v", err)
+		t.Errorf("a sub as a master: %v, want ErrNotAMaster", err)
 	}
 	<-seen
 	if _, err := NeighbourTLS(ClientOptions{CA: ca.Certificate(), Clock: clock}, server.ID()); err == nil {

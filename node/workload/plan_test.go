@@ -35,7 +35,7 @@ func TestPlanFollowsNodeAndClusterSettings(t *testing.T) {
 	leaving := n
 	leaving.Role, leaving.Seat = topology.RoleSub, topology.SeatVoter
 	if got := PlanFor(config, leaving); got.Role != topology.RoleMaster {
-		t.Errorf("a sub that votes still is planned as a %s", got.Role)
+		t.Errorf("a sub that votes still is planned as a %s, want RoleMaster", got.Role)
 	}
 	if got := PlanFor(config, n); got.LogLevel != "debug" {
 		t.Errorf("the node's own log level is lost: %q", got.LogLevel)

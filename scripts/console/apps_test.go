@@ -113,7 +113,7 @@ func changeAppByKeyboard(c *cluster, b *browser) {
 	b.waitInDialog("starts")
 	b.check("app-scale")
 	if got := c.appStatus("blog").Revision; got != 1 {
-		c.t.Fatalf("the plan alone made revision %d", got)
+		c.t.Fatalf("the plan alone made revision %d, want 1", got)
 	}
 	b.enter("Scale")
 	b.waitText("App blog is running: revision 2, 4 of 4 instances are ready.")

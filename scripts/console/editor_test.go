@@ -103,7 +103,7 @@ func editVariable(c *cluster, b *browser) {
 	b.waitText("services.api.environment.GREETING", "replaces")
 	b.check("app-edit")
 	if got := c.appStatus("garden").Revision; got != 1 {
-		c.t.Fatalf("showing the changes made revision %d", got)
+		c.t.Fatalf("showing the changes made revision %d, want 1", got)
 	}
 	b.enter("Deploy garden")
 	b.waitText("App garden is running: revision 2")
@@ -117,7 +117,7 @@ func editVariable(c *cluster, b *browser) {
 	b.enter("Deploy garden")
 	b.waitRefusal("revision 2 is no longer current")
 	if got := c.appStatus("garden").Revision; got != 3 {
-		c.t.Errorf("an edit of an old revision made revision %d", got)
+		c.t.Errorf("an edit of an old revision made revision %d, want 3", got)
 	}
 	b.enter("Discard my changes")
 

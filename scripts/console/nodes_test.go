@@ -136,7 +136,7 @@ func TestWaitingBoardsAreApprovedOrRefused(t *testing.T) {
 		return <-ended
 	}
 	if err := decide("stranger", "Reject"); !errors.Is(err, topology.ErrRemoved) {
-		t.Errorf("the board that was refused got the error: %v", err)
+		t.Errorf("the board that was refused got the error: %v, want ErrRemoved", err)
 	}
 	b.waitFocusOnHeading("Nodes")
 	c.must(decide("kitchen", "Approve"))

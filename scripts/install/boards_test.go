@@ -127,7 +127,7 @@ func TestBoardsFaultExpires(t *testing.T) {
 		return l.Switch().Do("curl", "--noproxy", "*", "-m", "1", "http://"+b.Address()+":81").Code
 	}
 	if code := connect(); code != 28 {
-		t.Fatalf("the board is not cut off: curl exited with %d", code)
+		t.Fatalf("the board is not cut off: curl exited with %d, want 28", code)
 	}
 	l.Eventually(time.Minute, "the board answers", func() error {
 		if code := connect(); code != 7 {

@@ -81,7 +81,7 @@ func (c *cluster) ready(b *lab.Board, since time.Time, deadline time.Duration) (
 			return err
 		}
 		if n.Status != topology.StatusReady || n.LastHeartbeat == nil || n.LastHeartbeat.Before(since) {
-			return fmt.Errorf("it is %s %v, last heartbeat %v", n.Status, n.Reasons, n.LastHeartbeat)
+			return fmt.Errorf("node is %s %v, last heartbeat %v", n.Status, n.Reasons, n.LastHeartbeat)
 		}
 		return nil
 	})
@@ -96,7 +96,7 @@ func (c *cluster) lost(b *lab.Board, deadline time.Duration) (n topology.Node) {
 			return err
 		}
 		if n.Status != topology.StatusNotReady {
-			return fmt.Errorf("it is %s", n.Status)
+			return fmt.Errorf("node is %s", n.Status)
 		}
 		return nil
 	})

@@ -162,7 +162,7 @@ func TestOutlivesItsDaemon(t *testing.T) {
 	targets := []Target{{Container: "db"}}
 	first := r.guard()
 	if err := first.Hold(Lease{}); err != nil || r.alive() {
-		t.Fatalf("it runs with nothing to do: %v", err)
+		t.Fatalf("Hold of an empty lease = %v, want nil and no fencer process", err)
 	}
 	runtest.OK(t, first.Hold(Lease{Until: machine.Uptime() + time.Minute, Targets: targets}))
 	pid := first.child.Process.Pid
@@ -197,10 +197,10 @@ func TestKilledFencerIsReplaced(t *testing.T) {
 		return g.child.Process.Pid != was.Pid
 	})
 	if err := g.Hold(Lease{}); err != nil || g.child != nil || r.alive() {
-		t.Errorf("it goes on with nothing to do: %v", err)
+		t.Errorf("Hold of an empty lease = %v, want nil and the fencer stopped", err)
 	}
 	if err := g.Hold(lease); err != nil || g.child == nil {
-		t.Errorf("it was not started once more: %v", err)
+		t.Errorf("Hold = %v, want nil and a restarted fencer", err)
 	}
 	g.drop()
 	broken := New(filepath.Join(r.dir, "g"), filepath.Join(r.dir, "nothing"))

@@ -47,7 +47,7 @@ func (r *rig) request(timeout time.Duration, resume time.Time) func(problem stri
 
 func (r *rig) behave(service string, l life) { r.engine.edit(func() { r.engine.lives[service] = l }) }
 
-func TestJobResults(t *testing.T) {
+func TestJobReportsExitCodeAndOutput(t *testing.T) {
 	run(t, func(r *rig) {
 		r.applyPlan(dump(health(time.Second)))
 		r.after(time.Minute)
@@ -137,7 +137,7 @@ func TestJobWaitsForDependency(t *testing.T) {
 	})
 }
 
-func TestJobStopped(t *testing.T) {
+func TestPlanStopsARunningJob(t *testing.T) {
 	run(t, func(r *rig) {
 		job, stopped := dump(), dump()
 		stopped.Stopped = true

@@ -88,7 +88,7 @@ func TestKillsWithoutPodman(t *testing.T) {
 			r.applyPlan(instance("motor", exclusive, func(i *workload.Instance) { i.Stopped = true }))
 			r.after(time.Second)
 			if s := r.Statuses(); s[0].Halted {
-				r.t.Errorf("it says that it has stopped: %+v", s)
+				r.t.Errorf("statuses = %+v, want the instance not halted", s)
 			}
 		},
 	} {

@@ -73,7 +73,7 @@ func TestSnapshotDuringAnOperation(t *testing.T) {
 		r.after(time.Second)
 		r.want("web", workload.StateRunning, "")
 		if n := r.count("inspect"); n != 2 {
-			t.Errorf("it was made and started, and looked at %d times", n)
+			t.Errorf("the new container was inspected %d times, want 2", n)
 		}
 	})
 }

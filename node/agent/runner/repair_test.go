@@ -64,7 +64,7 @@ func TestOldCheckIsNotHealthy(t *testing.T) {
 				r.engine.edit(func() { r.engine.down = nil; clear(r.engine.fails); r.engine.changed() })
 				r.after(6 * time.Second)
 				if s := r.want("web", workload.StateHealthy, ""); s.Restarts != 0 {
-					t.Errorf("it was restarted: %+v", s)
+					t.Errorf("status = %+v, want no restart", s)
 				}
 			})
 		})
@@ -85,7 +85,7 @@ func TestImpairedInstanceIsUnhealthyWithoutRestart(t *testing.T) {
 		r.Impair("mounts", nil)
 		r.after(time.Second)
 		if s := r.want("web", workload.StateHealthy, ""); s.Restarts != 0 || s.Container != before.Container {
-			t.Errorf("it was restarted: %+v", s)
+			t.Errorf("status = %+v, want no restart", s)
 		}
 	})
 }

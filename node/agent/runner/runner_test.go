@@ -39,7 +39,7 @@ func TestPlannedInstanceIsCreatedAndStarted(t *testing.T) {
 			t.Errorf("piccolo's networks go, others and volumes stay: %v, %v", r.engine.networks, r.engine.volumes)
 		}
 		if r.next != 0 {
-			t.Errorf("a timer is set without instances: %s", r.next)
+			t.Errorf("a timer is set without instances: %s, want 0", r.next)
 		}
 	})
 }
@@ -375,7 +375,7 @@ func TestBrokenContainerIsRecreated(t *testing.T) {
 		r.want("web", workload.StateBackOff, "mounting storage; attempt 2 in")
 		r.after(5 * time.Second)
 		if r.count("create") != 2 {
-			t.Errorf("it was made %d times", r.count("create"))
+			t.Errorf("the container was created %d times, want 2", r.count("create"))
 		}
 		r.engine.edit(func() { clear(r.engine.fails) })
 		r.after(10 * time.Second)

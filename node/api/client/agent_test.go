@@ -171,7 +171,7 @@ func TestAgentSession(t *testing.T) {
 	must(t, err1(a.Heartbeat(limited(t), workload.Heartbeat{Node: id})))
 	cancel()
 	if err := receive(t, ended); !errors.Is(err, context.Canceled) {
-		t.Errorf("the canceled session returned %v", err)
+		t.Errorf("the canceled session returned %v, want Canceled", err)
 	}
 }
 

@@ -126,7 +126,7 @@ func TestExecRelaysIOAndExitCode(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if _, err := conn.Exec(ctx, "board", streamproto.ExecRequest{Container: "web", Command: []string{"hang"}}, client.Terminal{}); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("given up: %v", err)
+		t.Errorf("given up: %v, want DeadlineExceeded", err)
 	}
 	ended := make(chan error, 1)
 	go func() {

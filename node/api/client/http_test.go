@@ -382,7 +382,7 @@ func TestCallerMayGiveUp(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() { <-entered; cancel() }()
 	if _, err := c.Nodes(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("error %v", err)
+		t.Errorf("error %v, want Canceled", err)
 	}
 }
 

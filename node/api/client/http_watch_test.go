@@ -96,7 +96,7 @@ func TestWatchGoesOnAfterARestart(t *testing.T) {
 	}
 	w.cancel()
 	if err := w.end(); !errors.Is(err, context.Canceled) {
-		t.Errorf("ended with %v", err)
+		t.Errorf("ended with %v, want Canceled", err)
 	}
 }
 

@@ -45,7 +45,7 @@ func read(t *testing.T, dir string, request Request, files ...string) (compose.R
 	result, err := NewReader([]string{self, "read-upload"}, work).Read(t.Context(), multipart.NewReader(&body, form.Boundary()), request,
 		func(string, string) (compose.Home, error) { return compose.Home{}, nil })
 	if _, left := os.Stat(work); !errors.Is(left, fs.ErrNotExist) {
-		t.Errorf("the upload is left: %v", left)
+		t.Errorf("the upload is left: %v, want ErrNotExist", left)
 	}
 	return result, err
 }

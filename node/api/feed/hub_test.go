@@ -195,7 +195,7 @@ func TestSubscriptionClosesWithContextOrHub(t *testing.T) {
 		t.Errorf("after Close: open %v, error %v", open, s.Err())
 	}
 	if _, err := h.Subscribe(t.Context(), nil, ""); !errors.Is(err, ErrClosed) {
-		t.Errorf("subscribe to a closed hub: %v", err)
+		t.Errorf("subscribe to a closed hub: %v, want ErrClosed", err)
 	}
 	must(t, h.Publish(KindNode, "a", 1))
 	h.Close()

@@ -172,6 +172,6 @@ func TestCountIsClamped(t *testing.T) {
 
 func TestUnreadableInstanceFailsThePlan(t *testing.T) {
 	if _, err := (&Plan{Revision: 1, Instances: [][]byte{[]byte(`{"id":`)}}).ToPlan(); !errors.Is(err, topology.ErrInvalid) {
-		t.Errorf("read as %v", err)
+		t.Errorf("read as %v, want ErrInvalid", err)
 	}
 }

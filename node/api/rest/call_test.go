@@ -52,7 +52,7 @@ func TestSilentCallTimesOut(t *testing.T) {
 	attached := silent("Attach")
 	registered := silent("RegisterNode")
 	if err := outcome("RegisterNode"); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("the call ended with %v", err)
+		t.Errorf("the call ended with %v, want ErrDeadlineExceeded", err)
 	}
 	registered()
 	attached()

@@ -38,7 +38,7 @@ func TestLimiterIsPerClientAndBounded(t *testing.T) {
 	// A refused request costs nothing: the bucket fills at its own pace.
 	now = now.Add(100 * time.Millisecond)
 	if got := wait("10.0.0.1:9", "/x"); got != 0 {
-		t.Errorf("after the pause it still waits %s", got)
+		t.Errorf("after the pause it still waits %s, want 0", got)
 	}
 	for range enrolBurst - 2 {
 		wait("10.0.0.1:1", registerNode.Spec().Path())

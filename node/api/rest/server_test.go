@@ -66,7 +66,7 @@ func TestLocalSocket(t *testing.T) {
 	}
 	stop()
 	if _, err := os.Stat(socket); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the socket is still there: %v", err)
+		t.Errorf("the socket is still there: %v, want ErrNotExist", err)
 	}
 }
 
@@ -93,7 +93,7 @@ func asUser(t *testing.T, uid int, socket, path string) *http.Response {
 		runtime.LockOSThread()
 		defer close(dialled)
 		if _, _, errno := syscall.RawSyscall(syscall.SYS_SETRESUID, uintptr(uid), uintptr(uid), uintptr(uid)); errno != 0 {
-			t.Errorf("become user %d: %v", uid, errno)
+			t.Errorf("become user %d: %v, want 0", uid, errno)
 			return
 		}
 		conn, err := net.Dial("unix", socket)
@@ -172,7 +172,7 @@ func TestCloseWithoutRun(t *testing.T) {
 	must(t, err)
 	must(t, s.Close())
 	if _, err := os.Stat(socket); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the socket is still there: %v", err)
+		t.Errorf("the socket is still there: %v, want ErrNotExist", err)
 	}
 }
 
@@ -219,7 +219,7 @@ func TestGRPCSharesThePort(t *testing.T) {
 	select {
 	case err := <-ended:
 		if !errors.Is(err, context.Canceled) {
-			t.Errorf("the stream ended with %v", err)
+			t.Errorf("the stream ended with %v, want Canceled", err)
 		}
 	default:
 		t.Error("the server has stopped and the stream goes on")

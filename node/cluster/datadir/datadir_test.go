@@ -38,10 +38,10 @@ func TestSecondProcessCannotOpenTheDirectory(t *testing.T) {
 	first := open(t, path)
 	ok(t, first.Keep(datadir.Membership{ID: "n-1", Role: topology.RoleSub}))
 	if _, err := datadir.Open(path); !errors.Is(err, datadir.ErrLocked) {
-		t.Errorf("a second holder: %v", err)
+		t.Errorf("a second holder: %v, want ErrLocked", err)
 	}
 	if _, _, err := datadir.Take(t.Context(), path); !errors.Is(err, datadir.ErrLocked) {
-		t.Errorf("a command beside a member's daemon: %v", err)
+		t.Errorf("a command beside a member's daemon: %v, want ErrLocked", err)
 	}
 	ok(t, first.Forget())
 	left := time.AfterFunc(100*time.Millisecond, func() { _ = first.Close() })
@@ -67,12 +67,12 @@ func TestMembershipLastsWhileItsFileExists(t *testing.T) {
 	t.Parallel()
 	d := open(t, t.TempDir())
 	if _, err := d.Membership(); !errors.Is(err, datadir.ErrNotMember) {
-		t.Errorf("nothing is there: %v", err)
+		t.Errorf("nothing is there: %v, want ErrNotMember", err)
 	}
 	ok(t, d.Vacant())
 	ok(t, d.Keep(datadir.Membership{ID: "n-1", Name: "board1", Role: topology.RoleMaster}))
 	if err := d.Vacant(); !errors.Is(err, datadir.ErrMember) {
-		t.Errorf("a member's directory is free: %v", err)
+		t.Errorf("a member's directory is free: %v, want ErrMember", err)
 	}
 	_, err := d.Change(func(m *datadir.Membership) {
 		m.BeginEpoch(workload.Epoch{Number: 4}, 7, 9, "a test", time.Now())
@@ -170,7 +170,7 @@ func TestClearSparesForeignAndKeptFiles(t *testing.T) {
 	}
 	ok(t, d.DropSecrets())
 	if _, err := os.Stat(d.Join(pki.CAKeyFile)); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a sub has the CA's key: %v", err)
+		t.Errorf("a sub has the CA's key: %v, want ErrNotExist", err)
 	}
 	ok(t, d.Clear(datadir.RecoveryKeyFile))
 	left, err := filepath.Glob(filepath.Join(d.Path(), "*"))

@@ -102,7 +102,7 @@ func TestSeekBacksOffAndVerifiesMasters(t *testing.T) {
 			}
 		}
 		if seek(2); looks != 0 {
-			t.Errorf("it looks around although a master was missing for 2 s only")
+			t.Errorf("discovery started although a master was missing for only 2 s")
 		}
 		seek(4)
 		if got := f.Found(); looks == 0 || found != looks || !slices.Equal(got, []string{"10.0.0.7:7443"}) {

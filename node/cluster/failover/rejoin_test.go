@@ -91,7 +91,7 @@ func TestFullDiskAndANewerEpoch(t *testing.T) {
 	begun := workload.FirstEpoch().Next("n-9", "recovered", time.Now(), 0, 0)
 	c.saveNewestEpoch([]masterStatus{{"127.0.0.3:7443", workload.Standing{Epoch: begun}}})
 	if !c.outdated() {
-		t.Errorf("it leads on in epoch %s", c.epoch())
+		t.Errorf("the master still leads in epoch %s, want it outdated", c.epoch())
 	}
 	if err := errors.Join(os.Remove(file), os.Rename(away, file)); err != nil {
 		t.Fatal(err)

@@ -113,7 +113,7 @@ func TestResponderIsNoAmplifier(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n := len(r.answer(group, 0, false)); n != 0 {
-			t.Errorf("it was announced just now and is said again")
+			t.Errorf("the responder repeats an answer that it has just announced")
 		}
 		many := dnsmessage.Message{Questions: make([]dnsmessage.Question, 500)}
 		for i := range many.Questions {

@@ -23,7 +23,7 @@ func alter(t testing.TB, raw []byte, change func(*SealedPlan)) []byte {
 	return must[[]byte](t)(json.Marshal(l))
 }
 
-func TestSealedPlan(t *testing.T) {
+func TestSealedPlanOpensOnlyForItsNode(t *testing.T) {
 	ca := authority(t, "home")
 	m, x, y := member(t, ca, topology.RoleMaster), member(t, ca, topology.RoleSub), member(t, ca, topology.RoleSub)
 	epoch := workload.FirstEpoch().Next(m.ID(), "restored", time.Now(), 60, 1060)
@@ -33,11 +33,11 @@ func TestSealedPlan(t *testing.T) {
 		t.Errorf("read %+v, %+v, %v", e, p, err)
 	}
 	if _, _, err := l.Open(y); !errors.Is(err, pki.ErrWrongKey) {
-		t.Errorf("another node opens it: %v", err)
+		t.Errorf("another node opens it: %v, want ErrWrongKey", err)
 	}
 	key := must[[]byte](t)(y.PublicKey())
 	if _, err := Write(m, key, topology.Format, epoch, workload.Plan{Node: x.ID(), Revision: 5}, time.Now()); !errors.Is(err, pki.ErrWrongKey) {
-		t.Errorf("sealed to another node's key: %v", err)
+		t.Errorf("sealed to another node's key: %v, want ErrWrongKey", err)
 	}
 	huge := workload.Plan{Node: y.ID(), Revision: 5, Name: string(make([]byte, MaxSealedPlan))}
 	if _, err := Write(m, key, topology.Format, epoch, huge, time.Now()); err == nil {
@@ -90,7 +90,7 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-func TestCompressedPlan(t *testing.T) {
+func TestPlanCompressionFollowsFormat(t *testing.T) {
 	ca := authority(t, "home")
 	m, x := member(t, ca, topology.RoleMaster), member(t, ca, topology.RoleSub)
 	want := workload.Plan{Node: x.ID(), Revision: 5, Instances: []workload.Instance{{ID: "i-1"}}, Network: &workload.ClusterNetwork{Services: make([]workload.NetworkService, 200)}}

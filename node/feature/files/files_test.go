@@ -319,10 +319,10 @@ func TestUnavailableMasterIsMarked(t *testing.T) {
 	for _, m := range []Master{nil, stalledMaster{}} {
 		b.opts.Master = func() Master { return m }
 		if _, err := b.provided(withSecret("db", "v1")); !errors.Is(err, runner.ErrNoMaster) {
-			t.Errorf("master %T: %v", m, err)
+			t.Errorf("master %T: %v, want ErrNoMaster", m, err)
 		}
 	}
 	if _, err := b.Login(t.Context(), "registry"); !errors.Is(err, runner.ErrNoMaster) {
-		t.Errorf("credentials: %v", err)
+		t.Errorf("credentials: %v, want ErrNoMaster", err)
 	}
 }

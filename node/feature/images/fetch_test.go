@@ -108,7 +108,7 @@ func TestFetchDistinguishesMissingFromUnreachable(t *testing.T) {
 	cancel()
 	f, _ = fetcher(t, 1<<20, &peer{down: errBroken})
 	if err := f.Fetch(ctx, d, nil); !errors.Is(err, context.Canceled) {
-		t.Errorf("ended: %v", err)
+		t.Errorf("ended: %v, want Canceled", err)
 	}
 }
 

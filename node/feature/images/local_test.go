@@ -161,7 +161,7 @@ func TestNeverFetchesPushedImage(t *testing.T) {
 	r := newRig(t)
 	ref, o := "app:1@"+spread(t, r.peer, picture(t, "arm64")), podman.PullOptions{Policy: podman.PullNever}
 	if _, err := r.Pull(t.Context(), ref, o, nil); !errors.Is(err, podman.ErrImageNotFound) {
-		t.Fatalf("a check for the image returned %v", err)
+		t.Fatalf("a check for the image returned %v, want ErrImageNotFound", err)
 	}
 	o.FromCluster = true
 	_, err := r.Pull(t.Context(), ref, o, nil)

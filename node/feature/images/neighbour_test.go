@@ -202,6 +202,6 @@ func TestWaitForAStalledNeighborTimesOut(t *testing.T) {
 	v.boards[0].stalled = true
 	v.shares.Ask("here", digestOf(b), sharerOf(0), nil)
 	if err := v.boards[1].fetcher.Fetch(ctx, digestOf(b), nil); !errors.Is(err, context.Canceled) {
-		t.Errorf("ended: %v", err)
+		t.Errorf("ended: %v, want Canceled", err)
 	}
 }

@@ -94,7 +94,7 @@ func TestNameResolvesAtARegistryWithTLSAndLogin(t *testing.T) {
 		t.Errorf("one image: %+v, %v; the proxy for %q was looked up", got, err, asked)
 	}
 	if _, err = resolve("none"); !errors.Is(err, ErrNotFound) {
-		t.Errorf("no such tag: %v", err)
+		t.Errorf("no such tag: %v, want ErrNotFound", err)
 	}
 	must(t, remote.Write(tag("arm").Repo("a").Tag("1"), arm, options...))
 	short, err := imageref.Parse(host + "/a:1")

@@ -28,7 +28,7 @@ func TestWriteAndRead(t *testing.T) {
 		t.Error("it is gone after a restart")
 	}
 	if _, _, err := s.Open(digestOf([]byte("nothing"))); !errors.Is(err, ErrNotFound) {
-		t.Errorf("a missing one: %v", err)
+		t.Errorf("a missing one: %v, want ErrNotFound", err)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestLeastRecentlyUsedBlobIsEvicted(t *testing.T) {
 	}
 	s.Keep(map[string]bool{d[0]: true, d[2]: true, d[3]: true})
 	if _, err := s.Write(digestOf(content(4, 1000)), 0, 1000, bytes.NewReader(content(4, 1000))); !errors.Is(err, ErrFull) {
-		t.Errorf("more than the limit: %v", err)
+		t.Errorf("more than the limit: %v, want ErrFull", err)
 	}
 	d[4] = digestOf(content(4, 1000))
 	release := s.Hold(d[4])
@@ -149,7 +149,7 @@ func TestPushDoesNotEvictItsOwnBlobs(t *testing.T) {
 		"under way": {func(*Store, *clock, []string) {}, true},
 		"refused": {func(s *Store, _ *clock, _ []string) {
 			if _, err := s.Write(digestOf(content(8, 1000)), 0, 1000, bytes.NewReader(nil)); !errors.Is(err, ErrFull) {
-				t.Errorf("the blob that does not fit: %v", err)
+				t.Errorf("the blob that does not fit: %v, want ErrFull", err)
 			}
 		}, false},
 		"given up": {func(_ *Store, c *clock, _ []string) { c.pass(claimLife) }, false},
@@ -212,7 +212,7 @@ func TestStoreLeavesTheNodesReserveFree(t *testing.T) {
 	c.pass(time.Second)
 	free = reserve + 500
 	if _, err := s.Write(digestOf(content(2, 1000)), 0, 1000, bytes.NewReader(content(2, 1000))); !errors.Is(err, ErrFull) {
-		t.Errorf("on a full disk: %v", err)
+		t.Errorf("on a full disk: %v, want ErrFull", err)
 	}
 	if _, ok := s.Size(old); ok {
 		t.Error("what could go did not")

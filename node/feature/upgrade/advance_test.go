@@ -143,7 +143,7 @@ func TestImpossibleUpgradesAreRefused(t *testing.T) {
 		}
 	}
 	if _, err := newWorld("m1").plan(manifest(), []string{"nobody"}); !errors.Is(err, topology.ErrInvalid) {
-		t.Errorf("a board that is none is left out: %v", err)
+		t.Errorf("a board that is none is left out: %v, want ErrInvalid", err)
 	}
 }
 

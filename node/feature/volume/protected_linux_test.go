@@ -77,7 +77,7 @@ func TestFailoverKeepsAllWrites(t *testing.T) {
 	first.boot()
 	c.awaitState("protected", second)
 	if _, err := first.disk.Load().WriteAt(random(4096), 0); !errors.Is(err, mirror.ErrNotWriter) {
-		t.Errorf("a write on the former writer: %v", err)
+		t.Errorf("a write on the former writer: %v, want ErrNotWriter", err)
 	}
 	second.Lose()
 	c.awaitState("unprotected", first)
@@ -102,7 +102,7 @@ func TestInterruptedProtectedMove(t *testing.T) {
 	wait := begin(ctx)
 	disconnect()
 	if err := wait(); !errors.Is(err, context.Canceled) {
-		t.Fatalf("the canceled move returned %v", err)
+		t.Fatalf("the canceled move returned %v, want Canceled", err)
 	}
 	c.awaitState("protected", writer)
 

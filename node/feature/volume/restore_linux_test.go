@@ -104,7 +104,7 @@ func TestRestoreFromALostNode(t *testing.T) {
 		}
 	}), c.Service.Router, auth.Admin("anna"), request)
 	if !errors.Is(err, op.ErrInterrupted) {
-		t.Fatalf("the client would not repeat a restore whose node has returned: %v", err)
+		t.Fatalf("the client would not repeat a restore whose node has returned: %v, want ErrInterrupted", err)
 	}
 	on.Lose()
 	c.Skip(time.Minute)

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestLargeFile matters on 32 bits: see `make test-32bit`. The file is sparse.
-func TestLargeFile(t *testing.T) {
+// TestOffsetsBeyond4GiBWork matters on 32 bits: see `make test-32bit`. The file is sparse.
+func TestOffsetsBeyond4GiBWork(t *testing.T) {
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {

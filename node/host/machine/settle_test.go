@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestSettle(t *testing.T) {
+func TestSettleIgnoresMissingPaths(t *testing.T) {
 	dir := t.TempDir()
 	if err := Settle(t.Context(), dir, filepath.Join(dir, "missing")); err != nil {
 		t.Error(err)

@@ -85,7 +85,7 @@ func TestStreamCarriesMoreThanItsWindow(t *testing.T) {
 			t.Errorf("%s: %d bytes came, not %d", name, got.Len(), len(want))
 		}
 		if _, err := asker.Next(); !errors.Is(err, io.EOF) {
-			t.Errorf("%s: after the end: %v", name, err)
+			t.Errorf("%s: after the end: %v, want EOF", name, err)
 		}
 		_, _ = asker.Close(), node.Close()
 	}

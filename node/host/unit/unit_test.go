@@ -77,7 +77,7 @@ func TestInstallTwiceChangesNothing(t *testing.T) {
 		t.Errorf("the file was written again: %v", err)
 	}
 	if _, err := os.Stat(path + ".d"); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("there is a drop-in: %v", err)
+		t.Errorf("there is a drop-in: %v, want ErrNotExist", err)
 	}
 	for range 2 {
 		if err := u.Reload(t.Context()); err != nil {
@@ -109,7 +109,7 @@ func TestInstallLeavesAPackagesFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("it was hidden by a second file: %v", err)
+		t.Errorf("it was hidden by a second file: %v, want ErrNotExist", err)
 	}
 }
 
@@ -159,7 +159,7 @@ func TestDropInComesAndGoes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(dropIn); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("an old drop-in stays: %v", err)
+		t.Errorf("an old drop-in stays: %v, want ErrNotExist", err)
 	}
 }
 

@@ -52,7 +52,7 @@ func TestOnlyChangesCreateRevisionsAndOldOnesArePruned(t *testing.T) {
 		t.Errorf("%d are kept, the newest is %d", len(list), list[0].Revision)
 	}
 	if _, err := c.EditApp(t.Context(), "nothing", Change{}, func(*workload.AppRecord, workload.Rollout) error { return nil }); !errors.Is(err, store.ErrNotFound) {
-		t.Errorf("an app that is not there was changed: %v", err)
+		t.Errorf("an app that is not there was changed: %v, want ErrNotFound", err)
 	}
 	runtest.OK(t, c.RemoveApp(t.Context(), "shop", Change{}))
 	if list := c.Revisions("shop"); len(list) != 0 {
@@ -93,7 +93,7 @@ func TestReviseKeepsAConcurrentDeploy(t *testing.T) {
 		t.Errorf("after %v: %+v, changed %v, %v", seen, app, changed, err)
 	}
 	if _, _, err := c.ReviseApp(t.Context(), "nothing", Change{By: "admin", Reason: "scale"}, nil); !errors.Is(err, store.ErrNotFound) {
-		t.Errorf("an app that is not there was changed: %v", err)
+		t.Errorf("an app that is not there was changed: %v, want ErrNotFound", err)
 	}
 }
 
@@ -105,7 +105,7 @@ func TestSecretReachesOnlyTheNodesThatUseIt(t *testing.T) {
 	app := shop("a:1")
 	app.Services[0].Spec.Secrets = []workload.SecretUse{{Name: "password", Target: "/run/secrets/password", Mode: 0o444}}
 	if _, _, err := c.PutApp(t.Context(), app, Change{By: "admin", Reason: "deploy"}); !errors.Is(err, topology.ErrInvalid) {
-		t.Fatalf("deployed without its secret: %v", err)
+		t.Fatalf("deployed without its secret: %v, want ErrInvalid", err)
 	}
 	first, _, err := c.PutFile(t.Context(), workload.KindSecret, "password", []byte("one"), "admin")
 	runtest.OK(t, err)
@@ -124,7 +124,7 @@ func TestSecretReachesOnlyTheNodesThatUseIt(t *testing.T) {
 		t.Errorf("the service that uses it is not recreated: %+v, %v", r, err)
 	}
 	if err := c.RemoveFile(t.Context(), workload.KindSecret, "password"); !errors.Is(err, topology.ErrTransition) {
-		t.Errorf("it was removed while it is used: %v", err)
+		t.Errorf("it was removed while it is used: %v, want ErrTransition", err)
 	}
 	for _, f := range c.Files(workload.KindSecret) {
 		if f.Content != nil || len(f.UsedBy) != 1 {
@@ -167,7 +167,7 @@ func TestAppFileLastsAsLongAsItsRevisions(t *testing.T) {
 		t.Errorf("the revision that may come back has %q, %v", kept.Content, err)
 	}
 	if _, _, err := c.PutFile(t.Context(), workload.KindConfig, first.Name, []byte("other"), "admin"); !errors.Is(err, topology.ErrInvalid) {
-		t.Errorf("it was given another content: %v", err)
+		t.Errorf("it was given another content: %v, want ErrInvalid", err)
 	}
 	for n := range 2 * workload.RevisionsKept {
 		f, _ := bring(fmt.Sprint(n))

@@ -45,7 +45,7 @@ func TestEveryChangeIsOneFencedTransaction(t *testing.T) {
 		putRow(t, c.rollouts, "shop", workload.Rollout{App: "shop", Revision: r.Revision, Good: r.Revision, Turns: r.Turns})
 		with := []records.Write{marks.Put(method, 0, true)}
 		if err := call(Change{Writer: deposed, With: with}); !errors.Is(err, store.ErrDeposed) {
-			t.Errorf("%s by a deposed leader: %v", method, err)
+			t.Errorf("%s by a deposed leader: %v, want ErrDeposed", method, err)
 		}
 		err := call(Change{Writer: leader, With: with})
 		if _, unwritten := marks.Read(ctx, method); err != nil || unwritten != nil {

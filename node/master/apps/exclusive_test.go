@@ -185,7 +185,7 @@ func TestNoPlanWithoutConfiguration(t *testing.T) {
 	c := newCluster(t)
 	c.damaged.Store(true)
 	if _, err := c.leading().schedule(t.Context()); !errors.Is(err, ErrNoCluster) {
-		t.Errorf("the planner saw no difficulty: %v", err)
+		t.Errorf("the planner saw no difficulty: %v, want ErrNoCluster", err)
 	}
 }
 

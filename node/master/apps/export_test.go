@@ -39,7 +39,7 @@ func TestDeployOfTheExportChangesNothing(t *testing.T) {
 	runtest.OK(t, c.deploy(load(strings.Replace(text, "stay_local: true", "stay_local: false", 1))))
 	c.isOnCluster("shop", true)
 	if _, _, err := c.PutApp(t.Context(), again, Change{By: "eve", Reason: "deploy"}); !errors.Is(err, topology.ErrTransition) {
-		t.Errorf("an edit of an outdated revision: %v", err)
+		t.Errorf("an edit of an outdated revision: %v, want ErrTransition", err)
 	}
 	runtest.OK(t, c.deploy(load(text)))
 	c.isOnCluster("shop", true)

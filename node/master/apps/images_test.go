@@ -77,7 +77,7 @@ func TestRevisionKeepsTheImageItWasDeployedWith(t *testing.T) {
 		t.Error(err)
 	}
 	if err := c.RemoveImage(t.Context(), first.ID()); !errors.Is(err, store.ErrNotFound) {
-		t.Errorf("again: %v", err)
+		t.Errorf("again: %v, want ErrNotFound", err)
 	}
 	if list := c.Images(); len(list) != 1 {
 		t.Errorf("left are %+v", list)
@@ -241,7 +241,7 @@ func TestPruneSparesAnImageBeingPushed(t *testing.T) {
 		t.Fatalf("PutImage = changed %v, %v, want no change", changed, err)
 	}
 	if err := c.forgetImage(t.Context(), read); !errors.Is(err, topology.ErrTransition) {
-		t.Errorf("it is removed although it was pushed again: %v", err)
+		t.Errorf("it is removed although it was pushed again: %v, want ErrTransition", err)
 	}
 
 	other, follow := c.another()

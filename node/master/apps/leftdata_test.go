@@ -47,7 +47,7 @@ func TestServiceWaitsForTheVolumeOfARemovedNode(t *testing.T) {
 	}
 	runtest.Eventually(t, "it waits for its volume", is(": its volume was on removed node shed"))
 	if missed, err := c.StartWithout(t.Context(), "shop", Change{}); err != nil || !missed {
-		t.Errorf("it missed something: %v, %v", missed, err)
+		t.Errorf("StartWithout = %v, %v; want true, nil", missed, err)
 	}
 	runtest.Eventually(t, "it starts elsewhere", is("barn: "))
 }

@@ -39,6 +39,6 @@ func TestInstanceToStopIsNotReady(t *testing.T) {
 	report := workload.Report{Instances: []workload.InstanceStatus{{ID: "db", State: workload.StateHealthy}}}
 	plan := workload.Plan{Instances: []workload.Instance{{ID: "db", Stopped: true}}}
 	if got := instancesOf(topology.Node{}, plan, report, true)[0]; got.State != workload.StateStopping {
-		t.Errorf("it is %s", got.State)
+		t.Errorf("it is %s, want StateStopping", got.State)
 	}
 }

@@ -123,7 +123,7 @@ func TestPublishedPortBelongsToOneService(t *testing.T) {
 		t.Errorf("the port of a stopped app: %v", err)
 	}
 	if err := c.setStopped("blog", false); !errors.Is(err, topology.ErrPortTaken) {
-		t.Errorf("start of an app whose port has gone: %v", err)
+		t.Errorf("start of an app whose port has gone: %v, want ErrPortTaken", err)
 	}
 }
 
@@ -299,7 +299,7 @@ func TestPutAddressChecksTheMastersAndTheService(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := c.Addresses.PutAddress(t.Context(), a, "shop/a", "anna"); !errors.Is(err, topology.ErrOutdated) {
-		t.Errorf("with an older master: %v", err)
+		t.Errorf("with an older master: %v, want ErrOutdated", err)
 	}
 	c.newNodes()
 	if err := c.Addresses.PutAddress(t.Context(), a, "shop/b", "anna"); !errors.Is(err, topology.ErrInvalid) || len(c.Addresses.Addresses()) > 0 {

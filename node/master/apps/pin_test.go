@@ -40,7 +40,7 @@ func TestDeploySkipsSilentRegistry(t *testing.T) {
 		gone, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := m.pin(gone, app, Change{By: "eve"}); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the caller has timed out: %v", err)
+			t.Errorf("the caller has timed out: %v, want DeadlineExceeded", err)
 		}
 	})
 }

@@ -33,7 +33,7 @@ func TestRestrictedWebsiteIsValidated(t *testing.T) {
 	runtest.OK(t, c.putSecret("users", "ann:one"))
 	format(2)
 	if err := c.deploy(app); !errors.Is(err, topology.ErrOutdated) {
-		t.Errorf("with an older node: %v", err)
+		t.Errorf("with an older node: %v, want ErrOutdated", err)
 	}
 	format(3)
 	runtest.OK(t, c.deploy(app))

@@ -21,7 +21,7 @@ func TestSuspendedLeaderIgnoresExpiredLeases(t *testing.T) {
 	c.suspend.mu.Unlock()
 	c.leads().monitor.examine(t.Context(), suspicion{b, "lease"})
 	if n := c.node(b); n.Status != topology.StatusReady {
-		t.Errorf("it is %s (%s)", n.Status, n.Reasons)
+		t.Errorf("node is %s (%s), want StatusReady", n.Status, n.Reasons)
 	}
 	c.loseLease(b)
 	c.waitStatus(b, topology.StatusNotReady, topology.ReasonHeartbeatMissed)

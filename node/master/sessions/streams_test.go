@@ -31,7 +31,7 @@ func TestUnopenedStreamTimesOut(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := s.openStream(ctx, 2, streamproto.StreamRequest{}); !errors.Is(err, context.Canceled) {
-			t.Errorf("given up: %v", err)
+			t.Errorf("given up: %v, want Canceled", err)
 		}
 		if len(s.opens.waiting)+len(s.opens.live) > 0 {
 			t.Error("something is left")
@@ -59,7 +59,7 @@ func TestStreamsAreBoundedAndCloseWithTheirSession(t *testing.T) {
 			open = append(open, w, far)
 		}
 		if _, err := s.openStream(t.Context(), 100, streamproto.StreamRequest{}); !errors.Is(err, topology.ErrTooOften) {
-			t.Errorf("one more: %v", err)
+			t.Errorf("one more: %v, want ErrTooOften", err)
 		}
 		_ = open[0].Close()
 		if _, err := s.opens.expect(101); err != nil {
@@ -82,7 +82,7 @@ func TestStreamsAreBoundedAndCloseWithTheirSession(t *testing.T) {
 			}
 		}
 		if _, err := s.openStream(t.Context(), 103, streamproto.StreamRequest{}); !errors.Is(err, ErrNotAttached) {
-			t.Errorf("afterwards: %v", err)
+			t.Errorf("afterwards: %v, want ErrNotAttached", err)
 		}
 	})
 }
@@ -98,7 +98,7 @@ func TestRelayedStreamsAreBounded(t *testing.T) {
 		}
 	}
 	if _, err := s.through("n-2"); !errors.Is(err, topology.ErrTooOften) {
-		t.Errorf("one more: %v", err)
+		t.Errorf("one more: %v, want ErrTooOften", err)
 	}
 	if _, err := s.through("n-3"); err != nil {
 		t.Errorf("another master: %v", err)
@@ -114,6 +114,6 @@ func TestRelayedStreamsAreBounded(t *testing.T) {
 		}
 	}
 	if _, err := s.enter(); !errors.Is(err, topology.ErrTooOften) {
-		t.Errorf("one more of all: %v", err)
+		t.Errorf("one more of all: %v, want ErrTooOften", err)
 	}
 }

@@ -161,8 +161,8 @@ func TestSilentUpstreamIsDemoted(t *testing.T) {
 	}
 }
 
-// TestServer asks one server through another, with Go's own resolver, by UDP and TCP.
-func TestServer(t *testing.T) {
+// TestServerAnswersOverUDPAndTCP asks one server through another, with Go's own resolver, by UDP and TCP.
+func TestServerAnswersOverUDPAndTCP(t *testing.T) {
 	start := func(s *Server) string {
 		anyPort := netip.MustParseAddrPort("127.0.0.1:0")
 		udp, tcp, err := listen(t.Context(), anyPort)

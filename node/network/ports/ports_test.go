@@ -90,7 +90,7 @@ func free(t *testing.T) int {
 	return l.Addr().(*net.TCPAddr).Port
 }
 
-func TestPorts(t *testing.T) {
+func TestPublishedPortsForwardTCPAndUDP(t *testing.T) {
 	to, number := service(t), free(t)
 	tcp, udp := Port{"tcp", number}, Port{"udp", number}
 	p := New(slog.New(slog.DiscardHandler))
@@ -172,7 +172,7 @@ func TestServerCloses(t *testing.T) {
 	}
 	server.Close()
 	if _, err := client.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
-		t.Errorf("after the server has closed, the client reads %v", err)
+		t.Errorf("after the server has closed, the client reads %v, want EOF", err)
 	}
 }
 
@@ -185,7 +185,7 @@ func TestTooManyConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := dial(t, "tcp", at).Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
-		t.Errorf("a connection past the limit reads %v", err)
+		t.Errorf("a connection past the limit reads %v, want EOF", err)
 	}
 	first.Close()
 	runtest.Eventually(t, "a closed connection makes room", func() string {

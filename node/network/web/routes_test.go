@@ -94,7 +94,7 @@ func TestUpdateRoutesToReadyEndpoints(t *testing.T) {
 	state.Away, state.Lost = []int{2}, []int{2}
 	s.Update(func() rules.State { return state })
 	if got := <-status; got != http.StatusBadGateway {
-		t.Errorf("a request to a lost node ended with status %d", got)
+		t.Errorf("a request to a lost node ended with status %d, want StatusBadGateway", got)
 	}
 }
 

@@ -50,7 +50,7 @@ func sendRaw(address, target, host string, headers ...string) (int, string, erro
 	return response.StatusCode, string(body), err
 }
 
-func TestSpellings(t *testing.T) {
+func TestAccessRulesCoverEverySpelling(t *testing.T) {
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.Host, r.RequestURI, r.Header.Get("Upgrade"), r.Header.Get("X-Original-Url"), r.Header.Get("X-Rewrite-Url"))
 	}))

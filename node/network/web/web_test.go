@@ -154,7 +154,7 @@ func TestBurstsReuseConnections(t *testing.T) {
 			requests.Go(func() {
 				w := httptest.NewRecorder()
 				if s.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://shop/", nil)); w.Code != http.StatusOK {
-					t.Errorf("status %d", w.Code)
+					t.Errorf("status %d, want StatusOK", w.Code)
 				}
 			})
 		}

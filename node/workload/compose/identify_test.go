@@ -33,7 +33,7 @@ func TestProjectIsFound(t *testing.T) {
 		}
 	}
 	if _, err := compose.Identify(compose.Options{Dir: "."}); !errors.Is(err, compose.ErrNoFile) {
-		t.Errorf("without a file: %v", err)
+		t.Errorf("without a file: %v, want ErrNoFile", err)
 	}
 	if id, err := compose.Identify(compose.Options{Dir: ".", ProjectName: "barn"}); err != nil || id.App != "barn" {
 		t.Errorf("with only a name: %+v, %v", id, err)

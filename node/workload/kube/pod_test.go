@@ -83,7 +83,7 @@ func TestOversizedInputIsRefused(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := Convert(ctx, []File{{"in.yaml", []byte("[")}}, Options{}); !errors.Is(err, context.Canceled) {
-		t.Errorf("a canceled call read its input: %v", err)
+		t.Errorf("a canceled call read its input: %v, want Canceled", err)
 	}
 }
 

@@ -48,7 +48,7 @@ func TestRestartRebalancesInstancesWithoutData(t *testing.T) {
 	s.turns(40)
 	same(t, "after another restart", s.on("shop", "worker"), before)
 	if state := s.rollouts["shop"].State; state != workload.RolloutDone {
-		t.Errorf("the rollout is %s", state)
+		t.Errorf("the rollout is %s, want RolloutDone", state)
 	}
 }
 

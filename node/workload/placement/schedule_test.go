@@ -31,7 +31,7 @@ func TestDeployAndScale(t *testing.T) {
 	same(t, "spread", strings.Join(boardsOf(s, "web", "front"), " "), "board1 board2 board3")
 	same(t, "state", string(state(s, "web")), "Done")
 	if g := s.rollouts["web"].Good; g != 1 {
-		t.Errorf("good is %d", g)
+		t.Errorf("good is %d, want 1", g)
 	}
 	before := s.on("web", "front")
 	s.deploy(app("web", service("front", "v1", 5)))

@@ -105,13 +105,13 @@ func TestDamagedFileIsRefusedUntilPutAgain(t *testing.T) {
 		}
 	})
 	if _, err := open(t, dir, 2).Get("b"); !errors.Is(err, ErrDamaged) {
-		t.Errorf("another node reads it: %v", err)
+		t.Errorf("another node reads it: %v, want ErrDamaged", err)
 	}
 	if err := os.Rename(filepath.Join(dir, "b"), path); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := v.Get("a"); !errors.Is(err, ErrDamaged) {
-		t.Errorf("a file in another's place: %q, %v", got, err)
+		t.Errorf("a file in another's place: %q, %v, want ErrDamaged", got, err)
 	}
 	if !put(t, v, "a", "the content") {
 		t.Error("not written again")

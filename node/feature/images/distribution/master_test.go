@@ -31,7 +31,7 @@ func TestOffsetPastTheBlobIsReportedAsItsEnd(t *testing.T) {
 	s := distribution.SourceOf(c)
 	for _, offset := range []int64{size, size + 1} {
 		if _, _, err := s.Blob(t.Context(), digest, offset); !errors.Is(err, images.ErrOffset) {
-			t.Errorf("from %d of %d: %v", offset, size, err)
+			t.Errorf("from %d of %d: %v, want ErrOffset", offset, size, err)
 		}
 	}
 }

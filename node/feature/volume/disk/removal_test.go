@@ -47,6 +47,6 @@ func TestRemovalsOnAFullMaster(t *testing.T) {
 	_, err = c.As(auth.RoleAdmin).Do(ctx, http.MethodDelete, "/api/v1/nodes/"+other.ID, nil, nil)
 	c.Must(err)
 	if _, _, err := c.Master.Apps().PutApp(ctx, app, apps.Change{}); !errors.Is(err, store.ErrDiskFull) {
-		t.Errorf("a deploy during a removal: %v", err)
+		t.Errorf("a deploy during a removal: %v, want ErrDiskFull", err)
 	}
 }

@@ -55,7 +55,7 @@ func contract(t *testing.T, target Target, sizes ...int) {
 		must(t, target.Put(ctx, name, bytes.NewReader(data)))
 		truncated := io.MultiReader(bytes.NewReader(make([]byte, size)), iotest.ErrReader(io.ErrUnexpectedEOF))
 		if err := target.Put(ctx, name, truncated); !errors.Is(err, io.ErrUnexpectedEOF) {
-			t.Errorf("put of a truncated source of %d bytes: %v", size, err)
+			t.Errorf("put of a truncated source of %d bytes: %v, want ErrUnexpectedEOF", size, err)
 		}
 		r, err := target.Get(ctx, name)
 		must(t, err)
@@ -74,7 +74,7 @@ func contract(t *testing.T, target Target, sizes ...int) {
 	must(t, target.Delete(ctx, want[0].Name))
 	must(t, target.Delete(ctx, want[0].Name))
 	if _, err := target.Get(ctx, want[0].Name); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("get of a deleted object: %v", err)
+		t.Errorf("get of a deleted object: %v, want ErrNotExist", err)
 	}
 	if got, err := target.List(ctx, "a"); err != nil || !slices.Equal(got, want[1:]) {
 		t.Errorf("after a delete: got %v, %v", got, err)

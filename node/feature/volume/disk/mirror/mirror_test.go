@@ -133,7 +133,7 @@ func TestMaxLossBoundsAForkAndKeepsIt(t *testing.T) {
 	c.expect(c.writer(), 0, kept)
 	a.isolated.Store(false)
 	if err := <-done; !errors.Is(err, ErrNotWriter) {
-		t.Errorf("the old writer's flush returned %v", err)
+		t.Errorf("the old writer's flush returned %v, want ErrNotWriter", err)
 	}
 	c.equal()
 	pins := w.Log().History().Pins
