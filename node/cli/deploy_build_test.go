@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -99,6 +100,53 @@ func TestLocalImageGetsHint(t *testing.T) {
 	for _, i := range []workload.InstanceStatus{made, other, known, pulled, full} {
 		if err := a.apps.CheckLocalOnly(t.Context(), d, i); err != nil {
 			t.Errorf("CheckLocalOnly(%+v) = %v, want nil", i, err)
+		}
+	}
+}
+
+func TestChangedBuildArgumentChangesPodmansCacheKeys(t *testing.T) {
+	_, socket, _ := featuretest.Start(t).Serve()
+	b := newBench(t)
+	b.write("bin/podman", "#!/bin/sh\necho \"$*\"\ncat\nexit 1\n")
+	if err := os.Chmod(b.dir+"/bin/podman", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", b.dir+"/bin:"+os.Getenv("PATH"))
+	const want = `ARG V
+KEY
+ARG TAG=v${V}
+KEY
+FROM scratch
+ARG OTHER
+RUN echo \
+# a comment
+  arg V
+arg \
+  TAG
+KEY
+ENV TAG=$TAG
+`
+	b.write("Dockerfile", strings.ReplaceAll(want, "KEY\n", ""))
+	b.write("Dockerfile.dockerignore", ".env\n")
+	build := func(value string) string {
+		b.write("compose.yaml", "name: shop\nservices: {web: {build: {context: ., args: {V: "+value+"}}}}")
+		var out bytes.Buffer
+		args := []string{"piccolo", "--server", "unix://" + socket, "deploy", b.dir}
+		Run(t.Context(), args, Streams{In: strings.NewReader(""), Out: &out, Err: &out}, Environment{})
+		return out.String()
+	}
+	key := regexp.MustCompile(`ARG PICCOLO_CACHE_\w+=1`)
+	first := build("one")
+	for _, part := range []string{want, "--ignorefile " + b.dir + "/Dockerfile.dockerignore --file -"} {
+		if !strings.Contains(key.ReplaceAllString(first, "KEY"), part) {
+			t.Fatalf("Podman got:\n%s\nwant:\n%s", first, part)
+		}
+	}
+	same := build("one")
+	changed := build("two")
+	for _, line := range key.FindAllString(first, -1) {
+		if !strings.Contains(same, line) || strings.Contains(changed, line) {
+			t.Errorf("got:\n%s\nand:\n%s\nwant %q only for the same value", same, changed, line)
 		}
 	}
 }

@@ -47,6 +47,9 @@ func (a *Commands) build(ctx context.Context, conn *client.HTTP, app workload.Ap
 	}
 	for _, b := range builds {
 		a.Notef("Building %s with %s …", display.Sanitize(b.Service), program)
+		if program == "podman" {
+			b = withCacheKeys(b)
+		}
 		args, env := buildArgs(program, b)
 		c := exec.CommandContext(ctx, program, args...)
 		c.Env = append(c.Environ(), env...)
@@ -151,6 +154,7 @@ func buildArgs(program string, b compose.Build) (args, env []string) {
 		}
 	}
 	if b.Inline != "" {
+		add("--ignorefile", ownIgnoreFile(b.Dockerfile))
 		b.Dockerfile = "-"
 	}
 	add("--file", b.Dockerfile)
