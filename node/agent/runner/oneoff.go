@@ -23,6 +23,9 @@ const labelOneOff = "io.piccolo.one-off"
 // removeAgain is the delay between attempts to remove a one-off container.
 const removeAgain = 5 * time.Second
 
+// settleTimeout limits how long a command waits for a service that is starting, stopping or crashing.
+const settleTimeout = time.Minute
+
 // oneOff is a command that runs in a temporary copy of a unit's container.
 type oneOff struct {
 	unit *unit
@@ -34,6 +37,15 @@ type oneOff struct {
 	// instead means that it has the place and addresses of the unit's container, which must not start meanwhile.
 	instead bool
 	cancel  context.CancelCauseFunc
+}
+
+// queuedOneOff is a command that waits to be admitted.
+type queuedOneOff struct {
+	*oneOff
+	ctx       context.Context
+	container string
+	until     time.Duration
+	admitted  chan<- error
 }
 
 // refusal is a reason why a one-off command cannot run or continue.
@@ -52,12 +64,27 @@ func (w *Runner) RunOnce(ctx context.Context, r streamproto.ExecRequest, attach 
 	defer cancel(nil)
 	o := &oneOff{cancel: cancel}
 	admitted := make(chan error, 1)
+	enqueue := func() {
+		w.queued = append(w.queued, queuedOneOff{
+			oneOff:    o,
+			ctx:       ctx,
+			container: r.Container,
+			until:     w.now + settleTimeout,
+			admitted:  admitted,
+		})
+	}
+	defer context.AfterFunc(ctx, func() { wake.Up(w.wake) })()
 	select {
-	case w.news <- func() { admitted <- w.admit(o, r.Container) }:
+	case w.news <- enqueue:
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
-	if err := <-admitted; err != nil {
+	select {
+	case err = <-admitted:
+	case <-w.ctx.Done():
+		err = w.ctx.Err()
+	}
+	if err != nil {
 		return 0, err
 	}
 	i := o.instance(r)
@@ -72,13 +99,45 @@ func (w *Runner) RunOnce(ctx context.Context, r streamproto.ExecRequest, attach 
 	return code, err
 }
 
-// admit adds o to the unit of a container.
-func (w *Runner) admit(o *oneOff, container string) error {
-	at := slices.IndexFunc(w.order, func(u *unit) bool { return u.ctr != nil && u.ctr.ID == container && !u.leaving() })
-	if at < 0 {
-		return refusal("the container is not a current instance of a service")
+// admitQueued admits or refuses the queued commands that need not wait any longer.
+func (w *Runner) admitQueued() {
+	w.queued = slices.DeleteFunc(w.queued, func(q queuedOneOff) bool {
+		at := slices.IndexFunc(w.order, func(u *unit) bool {
+			return u.ctr != nil && u.ctr.ID == q.container && !u.leaving()
+		})
+		switch {
+		case q.ctx.Err() != nil:
+			q.admitted <- q.ctx.Err()
+		case at < 0:
+			q.admitted <- refusal("the container is not a current instance of a service")
+		case w.now < q.until && w.order[at].unsettled():
+			w.deadline(q.until)
+			return false
+		default:
+			q.admitted <- w.admit(q.oneOff, w.order[at])
+		}
+		return true
+	})
+}
+
+// unsettled reports whether it is too early to choose between running a command beside the container and in its place.
+// A command beside it would lose its network in the next crash.
+func (u *unit) unsettled() bool {
+	mayCrashAgain := u.runs() && u.failures > 0
+	exitUnreported := !u.runs() && u.state.Runs()
+	return u.startsOrStops() || mayCrashAgain || exitUnreported
+}
+
+func (u *unit) startsOrStops() bool {
+	switch u.busy {
+	case opStart, opStop, opRemove, opStep:
+		return true
 	}
-	u := w.order[at]
+	return u.busy == opHook && !u.runs()
+}
+
+// admit adds o to a unit.
+func (w *Runner) admit(o *oneOff, u *unit) error {
 	o.unit = u
 	o.of = *u.want
 	o.barred = w.mayNotRun(u)
@@ -88,7 +147,7 @@ func (w *Runner) admit(o *oneOff, container string) error {
 		return refusal("an exclusive service cannot have a second container: use `piccolo exec`")
 	case o.of.Wait != "":
 		return refusal("the service is waiting: " + o.of.Wait)
-	case u.busy == opStart, u.busy == opStop, u.busy == opRemove, u.busy == opStep, u.busy == opHook && !u.runs():
+	case u.startsOrStops():
 		return refusal("the service is starting or stopping: try again")
 	case u.replaced():
 		return refusal("a service that is not running can have only one such command at a time")

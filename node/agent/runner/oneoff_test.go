@@ -71,3 +71,35 @@ func TestOneOffRunsBesideItsService(t *testing.T) {
 		r.want("db", workload.StateRunning, "")
 	})
 }
+
+func TestOneOffWaitsUntilCrashedServiceExitsOrRecovers(t *testing.T) {
+	for name, recovers := range map[string]bool{"crashes again": false, "recovers": true} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				ctx, cancel := context.WithCancel(context.Background())
+				defer cancel()
+				r.behave("db", life{runs: 5 * time.Second, code: 1})
+				r.applyPlan(instance("db"))
+				r.after(time.Second)
+				if recovers {
+					r.behave("db", life{})
+				}
+				r.after(7 * time.Second)
+				r.want("db", workload.StateRunning, "")
+
+				c, _ := r.runOnce(ctx, "db")
+				shares := r.engine.named(c.Name).spec.NetworkMode == podman.NetworkOf+r.status("db").Container
+				if shares != recovers {
+					t.Errorf("the command shares the service's network: got %t, want %t", shares, recovers)
+				}
+				if !recovers {
+					r.want("db", workload.StateBackOff, "one-off command")
+				}
+				r.behave("db", life{})
+				cancel()
+				r.after(time.Minute)
+				r.want("db", workload.StateRunning, "")
+			})
+		})
+	}
+}

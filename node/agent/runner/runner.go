@@ -153,6 +153,7 @@ type Runner struct {
 	picture         []podman.Container
 	suspended       []string // instance IDs; see Suspend
 	jobs            []*job
+	queued          []queuedOneOff
 	hooks           map[string]hookRecord // by container ID
 	enabled         map[string]bool       // see Enable
 	lease           lease
@@ -390,6 +391,7 @@ func (w *Runner) step() {
 			w.killOverdue(u)
 		}
 	}
+	w.admitQueued()
 	w.syncStorage()
 	w.compareNetworks()
 	changed := w.publish()
