@@ -35,7 +35,7 @@ func (a *app) recreate() {
 	a.keepOnly(rows)
 	a.check()
 	a.backUp()
-	a.piccolo("backup prune %s/data --deleted --yes", a.name) // later restores need not ask
+	a.piccolo("backup prune %s/data --deleted --shared --yes", a.name) // later restores need not ask
 }
 
 // deleteWithData removes the app and all copies of its data.

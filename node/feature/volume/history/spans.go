@@ -126,14 +126,15 @@ func spansOf(ctx context.Context, st *volumebackup.Store, app, own string, v dis
 			last := list[all[i].end-1]
 			continuesPrevious := first > 0 && (o.follows(list[first-1]) || o.number == list[first-1].number+1)
 			sp := volumebackup.Span{
-				Dir:      path.Join(appDir(app), id),
-				Disk:     id,
-				Archives: archivesOf(list[first:all[i].end]),
-				Objects:  newestFirst(disks[id]),
-				Start:    timeOf(o.written),
-				End:      time.Unix(last.uploaded, 0).UTC(),
-				Present:  id == own && dir == v.Dir,
-				Young:    o.number == 1 || continuesPrevious,
+				Dir:        path.Join(appDir(app), id),
+				Disk:       id,
+				Archives:   archivesOf(list[first:all[i].end]),
+				Objects:    newestFirst(disks[id]),
+				SharedWith: otherVolumes(all, v.Name),
+				Start:      timeOf(o.written),
+				End:        time.Unix(last.uploaded, 0).UTC(),
+				Present:    id == own && dir == v.Dir,
+				Young:      o.number == 1 || continuesPrevious,
 			}
 			if sp.Present && v.Converted && v.Created == 0 { // format 3 did not record which volume it continues
 				sp.Young = false
@@ -142,6 +143,16 @@ func spansOf(ctx context.Context, st *volumebackup.Store, app, own string, v dis
 		}
 	}
 	return spans, nil
+}
+
+// otherVolumes returns the sorted names of all volumes in the layouts, except one.
+func otherVolumes(all []layout, except string) []string {
+	dirs := map[string]string{}
+	for _, l := range all {
+		maps.Copy(dirs, l.dirs)
+	}
+	delete(dirs, except)
+	return slices.Sorted(maps.Keys(dirs))
 }
 
 // archivesOf lists each base, and the last object that follows it with the size of all its frames.

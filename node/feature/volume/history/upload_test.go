@@ -441,3 +441,14 @@ func TestVolumeDeletedFromSharedDiskKeepsItsBackup(t *testing.T) {
 	w.spans("d+")
 	w.restores(0, 6*day)
 }
+
+func TestSpanNamesEveryOtherVolumeThatWasOnItsDisk(t *testing.T) {
+	w := newWorld(t)
+	w.record.Volumes = append(w.record.Volumes, disk.Volume{Name: "wal", Dir: "wal"})
+	w.work(2, time.Minute)
+	w.record.Volumes = w.record.Volumes[:1]
+	w.work(2, time.Minute)
+	if got := w.spans("d+?")[0].SharedWith; !slices.Equal(got, []string{"wal"}) {
+		t.Errorf("SharedWith = %q, want wal", got)
+	}
+}

@@ -6,17 +6,21 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // Pruned is the outcome of Prune.
 type Pruned struct {
 	// Deleted counts the archives, or the parts of a continuous backup.
 	Deleted int `json:"deleted"`
+	// SharedWith lists the other volumes for whose sake the backups of a deleted disk were kept.
+	SharedWith []string `json:"shared_with,omitempty"`
 }
 
 // PruneRequest selects the backups to prune.
@@ -24,6 +28,8 @@ type PruneRequest struct {
 	Selection
 	// Deleted also deletes the backups of earlier volumes of the same name.
 	Deleted bool `json:"-" query:"deleted" help:"also delete the backups of earlier volumes of that name"`
+	// Shared extends Deleted to the deleted disks that also had other volumes, which lose those backups too.
+	Shared bool `json:"-" query:"shared" help:"with --deleted, include deleted disks that also had other volumes"`
 }
 
 // Prune applies a volume's present retention to the backups that were made with a longer one.
@@ -35,7 +41,16 @@ var Prune = op.Op[PruneRequest, Pruned]{
 	ServedBy:   op.Leader,
 	Flags:      op.Long,
 	Repeatable: op.Always[PruneRequest],
+	Check: func(r PruneRequest) error {
+		if r.Shared && !r.Deleted {
+			return api.Invalidf("--shared requires --deleted")
+		}
+		return nil
+	},
 	Audit: func(r PruneRequest) (string, string) {
+		if r.Shared {
+			return "prune backups, also of deleted volumes and their disks", r.Name
+		}
 		if r.Deleted {
 			return "prune backups, also of deleted volumes", r.Name
 		}
@@ -71,9 +86,11 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r PruneRequest) (
 
 	var deleted []string
 	if r.Deleted {
-		if deleted, err = s.objectsOfDeleted(ctx, st, t, all); err != nil {
+		spans, err := s.deletedSpans(ctx, st, t, all)
+		if err != nil {
 			return out, err
 		}
+		deleted, out.SharedWith = objectsToPrune(spans, st.root, r.Shared)
 	}
 
 	// Without the record of the earlier retention, the present one applies to all backups.
@@ -101,12 +118,13 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r PruneRequest) (
 		seen[name] = true
 		return repeated
 	})
-	return Pruned{Deleted: len(old)}, st.Delete(ctx, old...)
+	out.Deleted = len(old)
+	return out, st.Delete(ctx, old...)
 }
 
-// objectsOfDeleted returns the objects of the earlier volumes with the name of t, except those of a disk that is still
+// deletedSpans returns the spans of the earlier volumes with the name of t, except those of a disk that is still
 // needed.
-func (s *Service) objectsOfDeleted(ctx context.Context, st *Store, t task, all []task) (names []string, _ error) {
+func (s *Service) deletedSpans(ctx context.Context, st *Store, t task, all []task) (spans []Span, _ error) {
 	c, err := s.catalog(ctx, st, t.data)
 	if err != nil {
 		return nil, err
@@ -117,12 +135,26 @@ func (s *Service) objectsOfDeleted(ctx context.Context, st *Store, t task, all [
 	}
 	for _, sp := range c.spans {
 		if c.mayDelete(sp, all) {
-			for _, name := range sp.Objects {
-				names = append(names, path.Join("..", cmp.Or(sp.oldKeys, st.root), name))
-			}
+			spans = append(spans, sp)
 		}
 	}
-	return names, c.incomplete
+	return spans, c.incomplete
+}
+
+// objectsToPrune returns the objects of the spans. Unless shared is set, it skips those that also contain other
+// volumes, and returns the names of these volumes.
+func objectsToPrune(spans []Span, root string, shared bool) (objects, spared []string) {
+	for _, sp := range spans {
+		if len(sp.SharedWith) > 0 && !shared {
+			spared = append(spared, sp.SharedWith...)
+			continue
+		}
+		for _, name := range sp.Objects {
+			objects = append(objects, path.Join("..", cmp.Or(sp.oldKeys, root), name))
+		}
+	}
+	slices.Sort(spared)
+	return objects, slices.Compact(spared)
 }
 
 // mayDelete reports whether `backup prune --deleted` may delete a span. The objects of a disk are shared by all its
@@ -165,18 +197,32 @@ func pruneCommand() op.Command {
 			"This command applies the present `keep` instead. " +
 			"The last backup of a volume that was deleted and created again never expires: --deleted deletes it.",
 		Examples: []string{"piccolo backup prune shop/pgdata", "piccolo backup prune shop/pgdata --deleted"},
-		Action: op.Custom(func(ctx context.Context, c op.Doer, f pruneFlags) (op.Output, error) {
-			question := "Delete the backups of " + f.Name + " that are older than its present `keep`"
-			if f.Deleted {
-				question += ", and those of deleted volumes of that name, " +
-					"including the other volumes on their deleted disks"
-			}
-			if err := op.TerminalOf(ctx).Confirm(question + "?"); err != nil {
-				return op.Output{}, err
-			}
-			done, err := Prune.Call(ctx, c, f.PruneRequest)
-			text := fmt.Sprintf("Backups of %s pruned: %d deleted.", f.Name, done.Deleted)
-			return op.Output{Value: done, Text: text}, err
-		}),
+		Action:   op.Custom(runPrune),
 	}
+}
+
+func runPrune(ctx context.Context, c op.Doer, f pruneFlags) (op.Output, error) {
+	question := "Delete the backups of " + f.Name + " that are older than its present `keep`"
+	if f.Deleted {
+		question += ", and those of deleted volumes of that name"
+		if f.Shared || !sparesSharedDisks(ctx, c) {
+			question += ", including the other volumes on their deleted disks"
+		}
+	}
+	if err := op.TerminalOf(ctx).Confirm(question + "?"); err != nil {
+		return op.Output{}, err
+	}
+	done, err := Prune.Call(ctx, c, f.PruneRequest)
+	text := fmt.Sprintf("Backups of %s pruned: %d deleted.", f.Name, done.Deleted)
+	if len(done.SharedWith) > 0 {
+		text += fmt.Sprintf(" The backups of a deleted disk were kept, because they also contain %s. "+
+			"To delete them too, add --shared.", strings.Join(done.SharedWith, ", "))
+	}
+	return op.Output{Value: done, Text: text}, err
+}
+
+// sparesSharedDisks reports whether the cluster is known to require PruneRequest.Shared, which format 4 does not.
+func sparesSharedDisks(ctx context.Context, c op.Doer) bool {
+	nodes, err := api.ListNodes.Call(ctx, c, op.None{})
+	return err == nil && topology.Understood(nodes, 5, "--shared") == nil
 }

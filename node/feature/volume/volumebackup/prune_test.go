@@ -1,6 +1,7 @@
 package volumebackup
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -42,5 +43,20 @@ func TestPartialArchiveExpiresOnlyWhenOldAndSuperseded(t *testing.T) {
 		if got := series.partialExpired(partial, newest, now); got != c.want {
 			t.Errorf("%s: partialExpired = %t, want %t", name, got, c.want)
 		}
+	}
+}
+
+func TestPruneDeletesOtherVolumesBackupsOnlyOnRequest(t *testing.T) {
+	spans := []Span{
+		{Objects: []string{"alone"}},
+		{Objects: []string{"both"}, SharedWith: []string{"files"}},
+	}
+	objects, spared := objectsToPrune(spans, "c", false)
+	if !slices.Equal(objects, []string{"../c/alone"}) || !slices.Equal(spared, []string{"files"}) {
+		t.Errorf("got objects %q and spared %q, want ../c/alone and files", objects, spared)
+	}
+	objects, spared = objectsToPrune(spans, "c", true)
+	if len(objects) != 2 || len(spared) != 0 {
+		t.Errorf("with --shared, got objects %q and spared %q, want both objects", objects, spared)
 	}
 }

@@ -28,6 +28,8 @@ type Span struct {
 	Present bool
 	// Objects lists the files to delete with the span, in order. For a disk, they include those of its other volumes.
 	Objects []string
+	// SharedWith lists those other volumes.
+	SharedWith []string
 
 	// created is the volume's identity, or 0 if the manifests have none. since is the number of the first archive.
 	created int64
