@@ -59,6 +59,8 @@ type transport struct {
 
 	mu   sync.Mutex
 	open map[*stream]struct{}
+	// callers has the sources of the latest incoming streams, newest first.
+	callers []caller
 
 	bytesIn, bytesOut atomic.Uint64 // excluding IP, UDP and TCP headers
 }
@@ -174,6 +176,7 @@ func (t *transport) acceptStreams() {
 			continue
 		}
 		pause = 0
+		t.noteCaller(c.RemoteAddr())
 		s, err := t.track(c)
 		if err != nil {
 			return

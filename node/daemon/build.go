@@ -5,8 +5,11 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/netip"
 	"path/filepath"
+	"slices"
+	"strconv"
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/agent"
@@ -306,9 +309,29 @@ func (c containers) Remove(ctx context.Context, id string, force, volumes bool) 
 	return c.Engine.Remove(ctx, id, force, volumes)
 }
 
+// possibleMasters returns the addresses that try in vain to join the gossip, with the API ports of this node and
+// the known masters. A restored master does that if the gossip keys have changed since its backup.
+func (d *daemon) possibleMasters() (addresses []string) {
+	for _, ip := range d.mesh.UnknownCallers() {
+		addresses = append(addresses, net.JoinHostPort(ip.String(), strconv.Itoa(d.opts.APIPort)))
+		for _, master := range d.agent.View().Masters() {
+			if _, port, err := net.SplitHostPort(master); err == nil {
+				addresses = append(addresses, net.JoinHostPort(ip.String(), port))
+			}
+		}
+	}
+	slices.Sort(addresses)
+	return slices.Compact(addresses)
+}
+
 // discoveryOptions returns the options for discovering masters.
 func (d *daemon) discoveryOptions() discovery.Options {
-	o := discovery.Options{Mesh: d.mesh, Fingerprint: d.m.Fingerprint, Logger: d.opts.Logger}
+	o := discovery.Options{
+		Mesh:        d.mesh,
+		Fingerprint: d.m.Fingerprint,
+		Candidates:  d.possibleMasters,
+		Logger:      d.opts.Logger,
+	}
 	if !d.address.Get().IsLoopback() && !d.opts.NoDiscovery {
 		o.Browse = mdns.Browse
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon/nodetest"
@@ -122,4 +123,27 @@ func TestFailedRestoreLeavesNoFiles(t *testing.T) {
 		ok(t, err)
 		ok(t, os.Remove(n.Path(datadir.MemberFile))) // written last, so this simulates a power cut
 	}
+}
+
+// Nodes on loopback addresses use no mDNS.
+func TestSubFindsRestoredMasterWithOlderGossipKeys(t *testing.T) {
+	runtest.Slow(t)
+	c := nodetest.With(t, 2, nodetest.Options{Log: true})
+	lost := c.Master()
+	sub := c.Node(1)
+	var saved bytes.Buffer
+	ok(t, lost.API().SaveBackup(bounded(t), &saved))
+	lost.Kill()
+	sub.Kill()
+	rotated := gossip.Keyring{Primary: gossip.Key{1}}
+	ok(t, os.WriteFile(sub.Path(datadir.GossipFile), rotated.Encode(), 0o600))
+	// On the old port, the new master would also respond at the old loopback address.
+	sub.Options.APIPort = storetest.FreePort(t)
+	sub.Start()
+
+	fresh, _ := c.Restore("fresh", &saved, recoveryKeyOf(t, lost), func(n *nodetest.Node) {
+		n.Options.APIPort = sub.Options.APIPort
+	})
+	waitMode(t, sub, "Online", "")
+	waitState(t, fresh, sub, topology.StatusReady)
 }

@@ -43,7 +43,9 @@ type Options struct {
 	Fingerprint string
 	// Browse is mdns.Browse, or nil to skip mDNS.
 	Browse func(ctx context.Context, found func(mdns.Master)) error
-	Logger *slog.Logger
+	// Candidates, if set, returns more API addresses for a Finder to verify.
+	Candidates func() []string
+	Logger     *slog.Logger
 }
 
 // Finder gives the agent the addresses of masters that have moved, taken from gossip and mDNS. Both sources can be
@@ -55,7 +57,7 @@ type Finder struct {
 	requested chan struct{} // capacity 1
 
 	mu sync.Mutex
-	// near holds the verified masters on the local network.
+	// near holds the masters that the last search has verified.
 	near []string
 }
 
@@ -65,7 +67,7 @@ func NewFinder(o Options, verify func(ctx context.Context, address string) error
 	return &Finder{opts: o, verify: verify, found: found, requested: make(chan struct{}, 1)}
 }
 
-// Found returns the addresses of the masters that are alive in gossip, followed by those found by mDNS.
+// Found returns the addresses of the masters that are alive in gossip, followed by those found by a search.
 func (f *Finder) Found() []string {
 	var out []string
 	add := func(s string) {
@@ -132,21 +134,13 @@ func (f *Finder) Run(ctx context.Context) error {
 	}
 }
 
-// search runs one mDNS query and verifies the results. It reports each master as soon as it is verified.
+// search verifies the candidates and the results of one mDNS query. It reports each master as soon as it is verified.
 func (f *Finder) search(ctx context.Context) {
-	if f.opts.Browse == nil {
-		return
-	}
 	browsing, cancel := context.WithTimeout(ctx, browseTime)
 	defer cancel()
-	var named, proven []string // proven is guarded by mu
+	var proven []string // guarded by mu
 	var all sync.WaitGroup
-	err := f.opts.Browse(browsing, func(m mdns.Master) {
-		s := m.API.String()
-		if !m.Of(f.opts.Fingerprint) || slices.Contains(named, s) || len(named) == MaxElsewhere {
-			return
-		}
-		named = append(named, s)
+	check := func(s string) {
 		all.Go(func() {
 			ctx, stop := context.WithTimeout(ctx, verifyTime)
 			defer stop()
@@ -164,14 +158,36 @@ func (f *Finder) search(ctx context.Context) {
 			f.found()
 			time.AfterFunc(lingerTime, cancel)
 		})
-	})
-	if err != nil {
-		f.opts.Logger.Debug("no masters found on this network", "error", err)
 	}
+	if f.opts.Candidates != nil {
+		for _, address := range f.opts.Candidates() {
+			check(address)
+		}
+	}
+	f.browse(browsing, check)
 	all.Wait()
 	f.mu.Lock()
 	f.near = proven
 	f.mu.Unlock()
+}
+
+// browse runs one mDNS query, and calls found with each API address that is announced for this cluster.
+func (f *Finder) browse(ctx context.Context, found func(address string)) {
+	if f.opts.Browse == nil {
+		return
+	}
+	var named []string
+	err := f.opts.Browse(ctx, func(m mdns.Master) {
+		address := m.API.String()
+		if !m.Of(f.opts.Fingerprint) || slices.Contains(named, address) || len(named) == MaxElsewhere {
+			return
+		}
+		named = append(named, address)
+		found(address)
+	})
+	if err != nil {
+		f.opts.Logger.Debug("no masters found on this network", "error", err)
+	}
 }
 
 // unreachedEvery is how often a master checks for unreachable store members. The check only reads memory.

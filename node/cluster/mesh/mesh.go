@@ -204,6 +204,9 @@ func (m *Mesh) Keys() gossip.Keyring { return m.current().Keys() }
 // Members calls [gossip.Mesh.Members] on the current mesh.
 func (m *Mesh) Members() []gossip.Member { return m.current().Members() }
 
+// UnknownCallers calls [gossip.Mesh.UnknownCallers] on the current mesh.
+func (m *Mesh) UnknownCallers() []netip.Addr { return m.current().UnknownCallers() }
+
 // Stats calls [gossip.Mesh.Stats] on the current mesh.
 func (m *Mesh) Stats() gossip.Stats { return m.current().Stats() }
 
