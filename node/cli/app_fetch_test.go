@@ -345,3 +345,20 @@ func (c checkout) declineOnTerminal() int {
 	a.IsTerminal = func(any) bool { return true }
 	return a.run(c.t.Context(), []string{"piccolo", "deploy", "-d", c.path})
 }
+
+func TestKeptProjectWarnsBeforeDroppingUnfetchedFiles(t *testing.T) {
+	c := startProjectCluster(t)
+	c.first.save("compose.yaml", "name: home\nservices: {web: {image: localhost/web:1, volumes: [./site:/site:ro]}}")
+	c.first.deploy("revision 2")
+	second := c.fetch()
+	second.save("site/index.html", "two\n")
+	c.Must(os.Remove(second.path + "/.piccolo-project.json"))
+	const warning = "removes what was not fetched: site/large.txt, site/logo.png"
+	second.expect("deploy --dry-run "+second.path, 0, "site/logo.png", warning)
+
+	c.Must(os.Remove(c.first.path + "/site/logo.png"))
+	c.first.expect("deploy --dry-run "+c.first.path, 0, "site/logo.png", "")
+	if got := c.first.err.String(); strings.Contains(got, "not fetched") {
+		t.Errorf("got %q, want no warning about a file that was deleted from the original", got)
+	}
+}

@@ -27,6 +27,8 @@ type Edits struct {
 	Mounted []compose.MountedPath
 	// Delivered lists the files that change in writable paths.
 	Delivered []string
+	// Dropped lists the files without a kept text that read-only mounts lose.
+	Dropped []string
 	// Before and After have the text files whose lines the user may see, by path. Both are empty if Before is unknown.
 	Before, After map[string]string
 }
@@ -35,6 +37,7 @@ type Edits struct {
 func EditsOf(kept *keptproject.Project, read compose.Result, planned *Deliveries) Edits {
 	edits := Edits{Mounted: read.Mounted, Delivered: planned.Files}
 	if kept != nil && read.Project != nil {
+		edits.Dropped = Dropped(kept, read.Project).Paths()
 		edits.Before = kept.Texts()
 		edits.After = read.Project.Texts()
 	}
@@ -50,7 +53,7 @@ func (e Edits) Name(summary []workload.Difference) (named []workload.Difference)
 			}
 		}
 	}
-	edited := e.editedTexts()
+	edited := append(e.editedTexts(), e.Dropped...)
 	for _, d := range summary {
 		service, _ := d.Service()
 		mount := slices.IndexFunc(e.Mounted, func(m compose.MountedPath) bool {

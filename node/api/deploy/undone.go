@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/node/workload/tree"
 )
@@ -16,6 +17,8 @@ type Baseline struct {
 	Version int64 `json:"version"`
 	// Sums has the checksum of each text file.
 	Sums map[string]string `json:"sums"`
+	// Fetched means that the directory had a compose.FetchedFile, so it may lack the files without a text.
+	Fetched bool `json:"fetched,omitempty"`
 }
 
 // BaselineOf returns the baseline of a directory that has all changes of a kept project.
@@ -68,6 +71,24 @@ func (k KeptProject) Undone(next *keptproject.Project, since Baseline, zone *tim
 			files[version].List(""), Author(changes[version], zone)))
 	}
 	return warnings
+}
+
+// Dropped returns the files and directories of read-only mounts that kept lists without their content and next lacks.
+func Dropped(kept, next *keptproject.Project) tree.Tree {
+	dropped := tree.Tree{}
+	if kept == nil || next == nil {
+		return dropped
+	}
+	mounts := slices.Collect(maps.Values(next.Uploads))
+	for _, f := range kept.Files {
+		if f.Omitted == "" || f.Writable || next.File(f.Path).Path != "" {
+			continue
+		}
+		if slices.ContainsFunc(mounts, func(dir string) bool { return dir == "." || workload.PathWithin(f.Path, dir) }) {
+			dropped[f.Path] = tree.Entry{}
+		}
+	}
+	return dropped
 }
 
 // ChangedLines returns the first lines of a unified diff between two versions of a file.

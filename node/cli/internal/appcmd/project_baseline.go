@@ -42,7 +42,14 @@ func (a *Commands) confirmUndoing(c *ucli.Context, read compose.Result) error {
 	if interactive { // a user's laptops share one name; only a script's fresh checkout is presumed to be current
 		kept.Caller = ""
 	}
-	undone := kept.Undone(read.Project, a.projectBaseline(read.Dir, *a.kept.Project), time.Local)
+	baseline := a.projectBaseline(read.Dir, *kept.Project)
+	undone := kept.Undone(read.Project, baseline, time.Local)
+	dropped := deploy.Dropped(kept.Project, read.Project)
+	dropsUnfetched := len(dropped) > 0 && baseline.Fetched && !isFetched(read.Dir)
+	if dropsUnfetched {
+		undone = append(undone, fmt.Sprintf("%s is missing, so this deploy removes what was not fetched: %s",
+			compose.FetchedFile, dropped.List("")))
+	}
 	if len(undone) == 0 {
 		return nil
 	}
@@ -56,9 +63,19 @@ func (a *Commands) confirmUndoing(c *ucli.Context, read compose.Result) error {
 	if a.Agrees(c.Context, "Deploy anyway?") {
 		return nil
 	}
+	if dropsUnfetched {
+		a.Notef("Nothing was changed. Run `piccolo app fetch %s NEW_DIRECTORY`, and copy %s from there.",
+			display.Sanitize(read.App.Name), compose.FetchedFile)
+		return kit.ExitCode(1)
+	}
 	a.Notef("Nothing was changed. To get the change, run `piccolo app fetch %s %s --update`.",
 		display.Sanitize(read.App.Name), display.Sanitize(fromWorkingDirectory(read.Dir)))
 	return kit.ExitCode(1)
+}
+
+func isFetched(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, compose.FetchedFile))
+	return err == nil
 }
 
 func fromWorkingDirectory(dir string) string {
@@ -110,7 +127,9 @@ func (a *Commands) saveProjectBaseline(dir string, project keptproject.Project) 
 		return
 	}
 	parent := filepath.Dir(path)
-	text, _ := json.Marshal(deploy.BaselineOf(project))
+	baseline := deploy.BaselineOf(project)
+	baseline.Fetched = isFetched(dir)
+	text, _ := json.Marshal(baseline)
 	_ = os.MkdirAll(parent, 0o700)
 	_ = renameio.WriteFile(path, text, 0o600, renameio.WithTempDir(parent))
 
