@@ -16,6 +16,9 @@ import (
 
 var smallFilesOnly = regexp.MustCompile(`^(\(\*os\.Root\)\.(Open|OpenFile|Create)|os\.OpenInRoot)$`)
 
+// writesSmallFiles creates only files of up to keptproject.MaxProjectFile, and its layer may not import package disk.
+const writesSmallFiles = "node/workload/compose/fetched.go"
+
 // TestProgramIsPortable checks the program's types for a Mac and for 32 bits, which takes
 // seconds where compiling takes minutes.
 func TestProgramIsPortable(t *testing.T) {
@@ -41,6 +44,9 @@ func TestProgramIsPortable(t *testing.T) {
 			}
 			checked[p.ImportPath], _ = config.Check(p.ImportPath, positions, p.parse(t, positions), &info) // Error has each one
 			for name, used := range info.Uses {
+				if strings.HasSuffix(positions.File(name.Pos()).Name(), writesSmallFiles) {
+					continue
+				}
 				if f, ok := used.(*types.Func); ok && smallFilesOnly.MatchString(f.FullName()) {
 					t.Errorf("%s: %s fails above 2 GiB on 32 bits: use disk.OpenIn", positions.Position(name.Pos()), f.FullName())
 				}

@@ -75,13 +75,12 @@ func WriteFile(dir *os.Root, f keptproject.ProjectFile) error {
 	if f.Private {
 		mode &= 0o700
 	}
-	if _, err := dir.Lstat(f.Path); !errors.Is(err, fs.ErrNotExist) {
-		return cmp.Or(err, fmt.Errorf("create %s: %w", f.Path, fs.ErrExist))
-	}
-	if err := dir.WriteFile(f.Path, []byte(f.Text), mode); err != nil {
+	file, err := dir.OpenFile(f.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	if err != nil {
 		return err
 	}
-	return dir.Chmod(f.Path, mode)
+	_, err = file.WriteString(f.Text)
+	return errors.Join(err, file.Chmod(mode), file.Close())
 }
 
 func makeDirectory(dir *os.Root, name string) error {

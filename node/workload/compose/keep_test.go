@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"piccolo.io/piccolo/node/host/runtest"
@@ -158,5 +160,24 @@ func TestKeptEnvFileWithByteOrderMarkIsNotOverridden(t *testing.T) {
 	}
 	if got := loadOriginal(t, compose.Options{}, files).Project.Texts(); !reflect.DeepEqual(got, files) {
 		t.Errorf("kept files = %q, want %q", got, files)
+	}
+}
+
+func TestOnlyOneConcurrentWriteFileSucceeds(t *testing.T) {
+	dir := openDirectory(t)
+	for round := range 500 {
+		var created atomic.Int32
+		var writers sync.WaitGroup
+		for range 8 {
+			writers.Go(func() {
+				if compose.WriteFile(dir, keptproject.ProjectFile{Path: fmt.Sprint(round)}) == nil {
+					created.Add(1)
+				}
+			})
+		}
+		writers.Wait()
+		if got := created.Load(); got != 1 {
+			t.Fatalf("%d writers created the file, want 1", got)
+		}
 	}
 }
