@@ -81,7 +81,7 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 			Kind:     noCertificate,
 			Severity: workload.SeverityWarning,
 			Message:  "browsers do not trust " + host + ": " + why,
-			Hint:     hint + "; the request is retried automatically, and when you restart the website's service",
+			Hint:     hint + "; the request is retried automatically, and when you deploy the app again",
 		})
 	}
 	done := o.forgetOldKeys(ctx)

@@ -84,6 +84,8 @@ type Certificate struct {
 	Challenge *Challenge `json:"challenge,omitempty"`
 	// Problem, if set, explains why a newer ACME certificate could not be obtained.
 	Problem string `json:"problem,omitempty"`
+	// Retries counts the deploys that have asked the leader to repeat a failed order.
+	Retries int `json:"retries,omitempty"`
 }
 
 // NewCertificate parses a PEM certificate chain and key.

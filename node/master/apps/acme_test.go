@@ -76,6 +76,22 @@ func pebble(t *testing.T, port int, resolver string) *httptest.Server {
 // Hosts get certificates of the directory that the cluster's configuration names, and prove by any board that
 // they lead here.
 func TestHostsGetCertificatesFromTheACMEDirectory(t *testing.T) {
+	testACME(t, func(c *cluster) error {
+		restart := func(r *workload.AppRecord, _ workload.Rollout) error {
+			r.Turns = map[string]int{"a": 1}
+			return nil
+		}
+		_, err := c.EditApp(t.Context(), "shop", Change{By: "test"}, restart)
+		return err
+	})
+}
+
+func TestUnchangedDeployRetriesFailedACMEOrder(t *testing.T) {
+	testACME(t, func(c *cluster) error { return c.deploy(at(named("shop", nil), "shop.example.org")) })
+}
+
+// testACME calls retry after the first order has failed.
+func testACME(t *testing.T, retry func(*cluster) error) {
 	var c *cluster
 	board := web.New(web.Options{Logger: slog.New(slog.DiscardHandler)})
 	var forwarded atomic.Bool
@@ -116,11 +132,7 @@ func TestHostsGetCertificatesFromTheACMEDirectory(t *testing.T) {
 		return ""
 	})
 	forwarded.Store(true)
-	_, err := c.EditApp(t.Context(), "shop", Change{By: "test"}, func(r *workload.AppRecord, _ workload.Rollout) error {
-		r.Turns = map[string]int{"a": 1} // as `piccolo restart` does
-		return nil
-	})
-	runtest.OK(t, err)
+	runtest.OK(t, retry(c))
 	runtest.Eventually(t, "a certificate of the directory", func() string {
 		plan, _ := c.opts.Plans.Get("n-board")
 		for _, w := range plan.Value.Network.Hosts() {

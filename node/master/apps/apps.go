@@ -92,6 +92,7 @@ func (m *Manager) PutApp(ctx context.Context, app workload.App, c Change) (workl
 	})
 	if err == nil {
 		m.keepOriginal(ctx, app.Name, original, c)
+		m.Certs.Retry(store.WithInterceptor(ctx, nil), app)
 	}
 	return out, changed, err
 }

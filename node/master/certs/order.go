@@ -26,7 +26,7 @@ const (
 	maxOrderPause = 24 * time.Hour
 	// orderSlack shortens a pause so that it ends before the periodic check at which the retry is due.
 	orderSlack = 5 * time.Minute
-	// earlyOrders limits the orders that restarts cause within one pause, because a rule may restart a service every
+	// earlyOrders limits the orders by deploys and restarts in one pause, because a rule may restart a service every
 	// minute.
 	earlyOrders = 3
 	// appliedTime is how long to wait for the nodes to serve a challenge. appliedAgain is the polling interval.
@@ -41,8 +41,8 @@ func (m *Manager) Order(ctx context.Context, term store.Term) error {
 		config, _ := m.opts.Config()
 		secret, _ := m.opts.Secrets.Get(config.ACMEDNS.Secret)
 		settings := fmt.Sprint(config.ACMEDirectory, config.ACMEDNS, secret.Value.Version)
-		for _, host := range failed.due(m.Due(config.ACMEDirectory), settings, m.opts.Restarts, time.Now()) {
-			restarts := m.opts.Restarts(host)
+		for _, host := range failed.due(m.Due(config.ACMEDirectory), settings, m.retries, time.Now()) {
+			restarts := m.retries(host)
 			err := m.request(ctx, term, host, config.ACMEDirectory, m.acmeDNS(config.ACMEDNS, secret.Value.Content))
 			if ctx.Err() != nil {
 				return nil
@@ -58,6 +58,33 @@ func (m *Manager) Order(ctx context.Context, term store.Term) error {
 	return nil
 }
 
+// Retry asks the leader to repeat the failed orders for an app's websites. It only logs errors, because the orders are
+// repeated later anyway.
+func (m *Manager) Retry(ctx context.Context, app workload.App) {
+	failed := m.Uncertified()
+	for _, s := range app.Services {
+		if s.Web == nil || failed[s.Web.Host] == "" {
+			continue
+		}
+		host := s.Web.Host
+		delete(failed, host) // several services may share it
+		row, ok := m.certificates.Get(host)
+		if !ok {
+			continue
+		}
+		row.Value.Retries++
+		if err := m.certificates.Commit(ctx, m.certificates.OpPut(host, row.Revision, row.Value)); err != nil {
+			m.opts.Logger.Warn("cannot request a new ACME order", "host", host, "error", err)
+		}
+	}
+}
+
+// retries returns a number that changes when a host's website is deployed or restarted after a failed order.
+func (m *Manager) retries(host string) int {
+	c, _ := m.Get(host)
+	return c.Retries + m.opts.Restarts(host)
+}
+
 // failedOrders holds the backoff state of each host whose last order failed.
 type failedOrders map[string]failedOrder
 
@@ -65,7 +92,7 @@ type failedOrder struct {
 	settings string
 	at       time.Time
 	pause    time.Duration
-	// restarts is the result of Options.Restarts before the last order, and early counts the orders during this pause.
+	// restarts is the result of Manager.retries before the last order, and early counts the orders during this pause.
 	restarts, early int
 }
 
@@ -83,7 +110,7 @@ func (f failedOrders) add(host, settings string, restarts int, now time.Time) ti
 	return o.pause - now.Sub(o.at)
 }
 
-// due returns the hosts that are not backing off, or whose service was restarted since the failure. It drops the
+// due returns the hosts that are not backing off, or have been deployed or restarted since the failure. It drops the
 // failures with other settings and of other hosts.
 func (f failedOrders) due(hosts []string, settings string, restartsOf func(string) int, now time.Time) []string {
 	maps.DeleteFunc(f, func(host string, o failedOrder) bool {
