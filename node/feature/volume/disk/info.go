@@ -66,8 +66,16 @@ const blockedDelay = 15 * time.Second
 
 // Info describes a disk from the masters' state. It calls any disk with a current copy protected, so a response to a
 // user must also pass [DiskInfo.Confirm].
-func (s *Service) Info(r Record) DiskInfo {
-	f := s.facts(r)
+func (s *Service) Info(r Record) DiskInfo { return s.describe(r, s.facts(r)) }
+
+// describe implements Info. It modifies f.
+func (s *Service) describe(r Record, f state.Facts) DiskInfo {
+	if writer := f.Nodes[r.Writer]; !writer.Status.Describes(r.Epoch) {
+		// After a takeover, the node's report still has the trouble that the takeover has ended.
+		writer.Status.Failed = false
+		writer.Status.Problem = ""
+		f.Nodes[r.Writer] = writer
+	}
 	info := DiskInfo{Writer: s.nameOf(r.Writer), Copies: []DiskCopy{}, Size: r.Size, MaxLoss: r.MaxLoss}
 	for _, v := range r.Volumes {
 		info.Volumes = append(info.Volumes, v.Name)

@@ -12,13 +12,15 @@ func (s *step) writerIsDead() bool {
 	if !member {
 		return true
 	}
-	// A failure in an earlier epoch says nothing about this one. A node that cannot open the disk reports no epoch.
-	aboutThisEpoch := writer.Status.Epoch == s.r.Epoch || writer.Status.Epoch == 0
-	if writer.Status.Failed && aboutThisEpoch {
+	if writer.Status.Failed && writer.Status.Describes(s.r.Epoch) {
 		return true
 	}
 	return writer.Lost && s.elapsed(writer.LostFor, s.MoveAfter)
 }
+
+// Describes reports whether the status is about an epoch. A failure in an earlier epoch says nothing about a later one.
+// A node that cannot open the disk reports no epoch.
+func (s Status) Describes(epoch uint64) bool { return s.Epoch == epoch || s.Epoch == 0 }
 
 // chooseSuccessor returns the copy that should replace a dead writer, or "" if none may do so now. It prefers the
 // target of a move, and otherwise follows the order of the record.
