@@ -14,6 +14,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -116,36 +117,59 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 		return op.Output{Quiet: true}, err
 	}
 	local := tree{top: "/", open: os.OpenRoot, uid: -1, gid: -1}
+	step := "copying " + arg.First
+	copied := op.Output{Value: op.Outcome{Done: "copied"}, Text: "Copied " + arg.First + " to " + arg.Second}
+	if source.App != "" {
+		return copied, local.download(ctx, c, step, ReadRequest{Target: source, Path: from}, to)
+	}
+	if _, err := os.Stat(from); err != nil {
+		return op.Output{}, explain("read", arg.First, err)
+	}
+	produce := func(_ context.Context, w io.Writer) error { return local.pack(w, from) }
+	return copied, pipe(ctx, step, produce, func(r io.Reader) error {
+		_, err := Write.Call(ctx, c, WriteRequest{Target: destination, Path: to, Archive: r})
+		return err
+	})
+}
+
+// download copies from a container to the path to, and starts over after an interruption.
+func (t tree) download(ctx context.Context, c op.Doer, step string, request ReadRequest, to string) error {
+	name := nameOf(request.Path)
+	_, err := os.Stat(to)
+	if err != nil && !strings.HasSuffix(to, "/") {
+		name = "." // the first attempt may create this directory, and the next must not put its copy inside
+	}
+	produce := func(ctx context.Context, w io.Writer) error {
+		request.Archive = w
+		_, err := Read.Call(ctx, c, request)
+		return err
+	}
+	consume := func(r io.Reader) error {
+		if err := t.unpack(r, to, name); err != nil {
+			return err
+		}
+		return copyStream(io.Discard, r)
+	}
+	err = pipe(ctx, step, produce, consume)
+	request.Again = true
+	return feature.Resume(ctx, err, func() error { return pipe(ctx, step, produce, consume) })
+}
+
+// pipe passes an archive from produce to consume, and returns the error of the one that failed first.
+func pipe(
+	ctx context.Context, step string, produce func(context.Context, io.Writer) error, consume func(io.Reader) error,
+) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r, w := io.Pipe()
-	counted := op.Counting(ctx, "copying "+arg.First, 0, w)
-	produce := func() error { return local.pack(counted, from) }
-	consume := func() error {
-		_, err := Write.Call(ctx, c, WriteRequest{Target: destination, Path: to, Archive: r})
-		return err
-	}
-	if source.App != "" {
-		produce = func() error {
-			_, err := Read.Call(ctx, c, ReadRequest{Target: source, Path: from, Archive: counted})
-			return err
-		}
-		consume = func() error {
-			if err := local.unpack(r, to, nameOf(from)); err != nil {
-				return err
-			}
-			return copyStream(io.Discard, r)
-		}
-	} else if _, err := os.Stat(from); err != nil {
-		return op.Output{}, explain("read", arg.First, err)
-	}
+	counted := op.Counting(ctx, step, 0, w)
 	failed := make(chan error, 1)
 	go func() {
-		err := produce()
+		err := produce(ctx, counted)
 		failed <- err
 		_ = w.CloseWithError(err)
 	}()
-	err = consume()
+	err := consume(r)
 	endedFirst := len(failed) > 0
 	cancel()
 	_ = r.Close()
@@ -153,7 +177,7 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 	if endedFirst {
 		err = cmp.Or(cause, err)
 	}
-	return op.Output{Value: op.Outcome{Done: "copied"}, Text: "Copied " + arg.First + " to " + arg.Second}, err
+	return err
 }
 
 func forward(ctx context.Context, c op.Doer, arg arguments) (op.Output, error) {

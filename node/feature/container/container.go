@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/workload"
 )
 
 // Command is the name of the hidden command that runs Main, and of the nodes' handler.
@@ -29,12 +30,27 @@ type Target struct {
 
 func (t Target) String() string { return strings.TrimSuffix(t.App+"/"+t.Service+"/"+t.Slot, "/") }
 
+// isAway reports whether the target would select an instance on a lost node, if that node were connected.
+func (t Target) isAway(instances []workload.InstanceStatus) bool {
+	for _, i := range instances {
+		inSlot := t.Slot == "" || t.Slot == i.Slot || t.Slot == i.NodeName
+		lost := i.State == workload.StateLost
+		if i.Service == t.Service && inSlot && (lost || i.State.Runs()) {
+			return lost
+		}
+	}
+	return false
+}
+
 // ReadRequest selects a file or directory in a container.
 type ReadRequest struct {
 	Target
 	// Path is absolute.
 	Path    string    `query:"path"`
 	Archive io.Writer `download:"tar"`
+	// Again marks the repetition of an interrupted request. If the instance's node is restarting, the request is then
+	// interrupted again, instead of selecting another instance or none.
+	Again bool `query:"again"`
 }
 
 // Read downloads a file or directory as a tar archive.
@@ -144,6 +160,10 @@ func Serve(h *feature.Host) {
 		})
 	}
 	op.HandleAction(h.Router, Read, func(ctx context.Context, p auth.Principal, r ReadRequest) error {
+		if r.Again && r.isAway(h.Cluster.Instances(r.App)) {
+			return api.Interruptedf("cannot copy from %s: its node is lost", r.Target).
+				WithHint("run `piccolo app show %s` to see its instances", r.App)
+		}
 		operation, resource := Read.Audit(r)
 		return run(ctx, p, r.Target, operation, resource, job{Read: r.Path}, func(s feature.Stream) error {
 			return copyStream(r.Archive, s)
