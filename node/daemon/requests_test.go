@@ -54,7 +54,7 @@ func requests() []request {
 			return err
 		}},
 		{"long", true, false, func(ctx context.Context, c *client.HTTP, app workload.App) error {
-			run, err := rules.Run.Call(ctx, c, rules.Ref{App: app.Name, Service: "web", Name: "restart"})
+			run, err := rules.RunToEnd(ctx, c, rules.Ref{App: app.Name, Service: "web", Name: "restart"})
 			if run.Error != "" {
 				return errors.New(run.Error)
 			}

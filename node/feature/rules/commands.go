@@ -3,6 +3,7 @@ package rules
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/rules/board"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -153,7 +155,7 @@ func runRun(ctx context.Context, c op.Doer, f runFlags) (op.Output, error) {
 		parts := append(strings.SplitN(f.Rule, "/", 3), "", "")
 		run, err = board.RunHere.Call(ctx, c, board.Ref{App: parts[0], Service: parts[1], Name: parts[2]})
 	} else if ref, err = find(ctx, c, f.Rule); err == nil {
-		run, err = Run.Call(ctx, c, ref)
+		run, err = RunToEnd(ctx, c, ref)
 	}
 	out := op.Output{Value: run, Page: append([]string{}, run.Output...)}
 	if run.Error != "" {
@@ -163,6 +165,33 @@ func runRun(ctx context.Context, c op.Doer, f runFlags) (op.Output, error) {
 		out.Page = []string{"Rule " + f.Rule + ": " + result(run) + "."}
 	}
 	return out, err
+}
+
+// RunToEnd calls Run, and keeps waiting for the result if the leader or the rule's node restarts.
+func RunToEnd(ctx context.Context, c op.Doer, ref Ref) (workload.RuleRun, error) {
+	request := RunRequest{Ref: ref, ID: rand.Text()}
+	began := time.Now().Round(0) // the monotonic clock stops while a laptop sleeps
+	run, first := Run.Call(ctx, c, request)
+	if cannotResume(first) {
+		return Run.Call(ctx, c, RunRequest{Ref: ref})
+	}
+	if first == nil || api.Classify(first).NotStarted {
+		return run, first
+	}
+	err := feature.Resume(ctx, first, func() (err error) {
+		request.Resume = max(time.Since(began), time.Second)
+		run, err = Run.Call(ctx, c, request)
+		return err
+	})
+	if cannotResume(err) {
+		return run, first
+	}
+	return run, err
+}
+
+// cannotResume reports whether a master before format 5 has refused a request for its ID.
+func cannotResume(err error) bool {
+	return err != nil && strings.HasPrefix(api.Classify(err).Message, `unknown parameter "id"`)
 }
 
 type setArguments struct {

@@ -198,9 +198,9 @@ func TestManualRunIsCheckedAndAudited(t *testing.T) {
 	c.deploy(app)
 	ctx, operator, stranger := t.Context(), c.As(auth.RoleOperator), c.As(auth.RoleOperator, "blog")
 	check, grow := Ref{"shop", "web", "check"}, Ref{"shop", "web", "grow"}
-	_, err := Run.Call(ctx, c.As(auth.RoleViewer), check)
+	_, err := RunToEnd(ctx, c.As(auth.RoleViewer), check)
 	c.WantError(err, api.KindDenied, "apps:write")
-	_, err = Run.Call(ctx, stranger, check)
+	_, err = RunToEnd(ctx, stranger, check)
 	c.WantError(err, api.KindDenied, "only for blog")
 	if list, err := List.Call(ctx, stranger, api.AppQuery{}); err != nil || len(list) > 0 {
 		t.Errorf("a stranger sees %v, %v", list, err)
@@ -209,7 +209,7 @@ func TestManualRunIsCheckedAndAudited(t *testing.T) {
 	c.WantError(err, api.KindInvalid, "several rules: check, grow")
 
 	broken.Store(true)
-	if run, err := Run.Call(ctx, operator, check); err != nil || run.Error != failure || run.ExitCode != 1 {
+	if run, err := RunToEnd(ctx, operator, check); err != nil || run.Error != failure || run.ExitCode != 1 {
 		t.Errorf("got %+v, %v", run, err)
 	}
 	c.wantAlerts("RuleFailed rule shop/web/check failed: " + failure)
@@ -219,7 +219,7 @@ func TestManualRunIsCheckedAndAudited(t *testing.T) {
 	}
 	broken.Store(false)
 	for _, ref := range []Ref{check, grow, grow} {
-		_, err = Run.Call(ctx, operator, ref)
+		_, err = RunToEnd(ctx, operator, ref)
 		c.Must(err)
 	}
 	c.wantAlerts()
@@ -273,10 +273,10 @@ func TestRulesOfAnAppWithHostAccess(t *testing.T) {
 	c.deploy(app)
 	operator := c.As(auth.RoleOperator)
 	for _, name := range []string{"exec", "grow", "update"} {
-		_, err := Run.Call(t.Context(), operator, Ref{"shop", "web", name})
+		_, err := RunToEnd(t.Context(), operator, Ref{"shop", "web", name})
 		c.WantError(err, api.KindDenied, "host access")
 	}
-	_, err := Run.Call(t.Context(), operator, Ref{"shop", "web", "restart"})
+	_, err := RunToEnd(t.Context(), operator, Ref{"shop", "web", "restart"})
 	c.Must(err)
 	c.WantError(c.set(operator, "away", true), api.KindDenied, "host access")
 	c.Must(c.set(operator, "closed", true))

@@ -131,7 +131,7 @@ func (u *user) piccolo(format string, args ...any) string {
 var disturbance = regexp.MustCompile(`may or may not have taken effect|check its result|(?i:\blost\b|maintenance)|NotReady|not connected`)
 
 // command runs piccolo with a login in the user's directory. Unless interrupt is 0, the user presses Ctrl-C after that time.
-// Piccolo does not repeat a command that runs the user's code, so the user does if a change of the masters has cut it short.
+// Piccolo does not repeat `app run`, so the user does if a change of the masters has cut it short.
 func (u *user) command(login string, interrupt time.Duration, line string) result {
 	term := u.term.Load()
 	overlaps := u != &u.admin && u.unsettled()
@@ -143,8 +143,7 @@ func (u *user) command(login string, interrupt time.Duration, line string) resul
 			return u.repeat(login, line)
 		}
 	}
-	runsCode := strings.HasPrefix(line, "rule run ") || strings.HasPrefix(line, "app run ")
-	cutShort := runsCode && r.code == exitUnavailable && interrupt == 0
+	cutShort := strings.HasPrefix(line, "app run ") && r.code == exitUnavailable && interrupt == 0
 	if cutShort && !u.disturbed.Load() && (u.rolesChange.Load() || u.readTerm() != term) {
 		u.Say("%s: repeating `piccolo %s` after a change of the masters", u.name, line)
 		u.nodesReady()

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"sync"
 
-	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/workload"
@@ -27,7 +26,7 @@ func Status(ctx context.Context, h *feature.Host, app workload.App) (all []workl
 		nodes, _ := holders(h.Cluster.Instances(app.Name), s.Name)
 		var found []workload.RuleStatus
 		var err error
-		for _, a := range ask[[]workload.RuleStatus](ctx, h, nodes, statusCall, ref) {
+		for _, a := range ask[[]workload.RuleStatus](ctx, h, nodes, statusCall, func(string) any { return ref }) {
 			found = append(found, a.value...)
 			err = cmp.Or(err, a.problem())
 		}
@@ -45,69 +44,6 @@ func Status(ctx context.Context, h *feature.Host, app workload.App) (all []workl
 		all = append(all, found...)
 	}
 	return all
-}
-
-// Run runs a rule on the nodes that have it, and waits for the runs to end. It returns a failed run if there is one.
-func Run(ctx context.Context, h *feature.Host, app, service, name string) (workload.RuleRun, error) {
-	ref := Ref{App: app, Service: service, Name: name}
-	return runOnce(ref, h.Cluster.Instances(app), func(nodes []string) []answer[workload.RuleRun] {
-		return ask[workload.RuleRun](ctx, h, nodes, runCall, ref)
-	})
-}
-
-// runOnce implements Run. A moving slot is on two nodes, and the second is called only if the first has
-// started nothing.
-func runOnce(
-	ref Ref, instances []workload.InstanceStatus, call func(nodes []string) []answer[workload.RuleRun],
-) (workload.RuleRun, error) {
-	nodes, slots := holders(instances, ref.Service)
-	var served []string
-	needed := func(node string, covered []string) bool {
-		return slices.ContainsFunc(slots[node], func(slot string) bool { return !slices.Contains(covered, slot) })
-	}
-	declined := func(a answer[workload.RuleRun]) bool { return a.refused || a.value.Error == runner.NotStarted }
-	var answers []answer[workload.RuleRun]
-	for {
-		var now, later []string
-		covered := slices.Clone(served)
-		for _, node := range nodes {
-			if needed(node, covered) {
-				now = append(now, node)
-				covered = append(covered, slots[node]...)
-			} else {
-				later = append(later, node)
-			}
-		}
-		nodes = later
-		if len(now) == 0 {
-			break
-		}
-		for _, a := range call(now) {
-			answers = append(answers, a)
-			if !declined(a) {
-				served = append(served, slots[a.node]...)
-			}
-		}
-	}
-	var runs []workload.RuleRun
-	var err error
-	for _, a := range answers {
-		switch {
-		case declined(a) && !needed(a.node, served):
-		case a.err == nil:
-			runs = append(runs, a.value)
-		default:
-			err = cmp.Or(err, a.problem())
-		}
-	}
-	if len(runs) == 0 {
-		return workload.RuleRun{}, cmp.Or(err, errNoNode(ref))
-	}
-	run := runs[max(0, slices.IndexFunc(runs, func(r workload.RuleRun) bool { return r.Error != "" }))]
-	if err != nil {
-		run.Message = "some nodes did not run the rule: " + err.Error()
-	}
-	return run, nil
 }
 
 func errNoNode(r Ref) error {
@@ -149,13 +85,15 @@ func (a answer[T]) problem() error {
 }
 
 // ask calls a handler on the nodes concurrently.
-func ask[T any](ctx context.Context, h *feature.Host, nodes []string, handler string, ref Ref) []answer[T] {
+func ask[T any](
+	ctx context.Context, h *feature.Host, nodes []string, handler string, request func(node string) any,
+) []answer[T] {
 	answers := make([]answer[T], len(nodes))
 	var calls sync.WaitGroup
 	for n, node := range nodes {
 		calls.Go(func() {
 			a := &answers[n]
-			s, err := h.Open(ctx, node, handler, ref)
+			s, err := h.Open(ctx, node, handler, request(node))
 			a.node = node
 			a.err = err
 			a.refused = err != nil

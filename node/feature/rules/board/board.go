@@ -41,6 +41,8 @@ type board struct {
 	departed []*entry
 	// stored is the content of the disk, by rule.
 	stored map[string]record
+	// receipts holds the latest manual runs, oldest first.
+	receipts []*receipt
 }
 
 // ServeNode runs the rules in the node's plan.
@@ -55,6 +57,7 @@ func ServeNode(n *feature.Node) {
 	n.OnWholePlan(func(p workload.Plan) { wake.Latest(b.plans, p) })
 	n.Handle(statusCall, b.serveStatus)
 	n.Handle(runCall, b.serveRun)
+	n.Handle(resultsCall, b.serveResults)
 	n.Go(b.signals.Run)
 	n.Go(b.run)
 }
@@ -62,6 +65,7 @@ func ServeNode(n *feature.Node) {
 func (b *board) run(ctx context.Context) error {
 	defer b.runs.Wait()
 	b.load()
+	b.loadReceipts()
 	select {
 	case <-b.Runner.Listed(): // an enable rule starts from the state of its container
 	case <-ctx.Done():
@@ -184,12 +188,13 @@ func (b *board) apply(ctx context.Context, p workload.Plan) {
 				b.entries = append(b.entries, e)
 				if r.Do == workload.DoRun && !e.running && !e.Requested.IsZero() && e.rule != nil {
 					e.Interrupted = true
-					b.start(ctx, e, e.Requested, nil)
+					b.start(ctx, e, e.Requested, b.inherited(e.Ref))
 				}
 			}
 		}
 	}
 	b.findDeparted(old)
+	b.settleAbandoned()
 	b.signals.Set(subscriptions)
 }
 
@@ -233,10 +238,13 @@ func (b *board) step(ctx context.Context) (again time.Duration) {
 				e.request()
 			}
 		}
-		f := e.failure(clocks.Mono)
-		reportable := f.Error != "" || (len(e.runs) > 0 && b.moved(e.Ref))
-		if reportable && e.suspended != stopped && len(failures) < maxFailures {
+		if e.suspended == stopped {
+			continue
+		}
+		if f := e.failure(clocks.Mono); f.Error != "" {
 			failures = append(failures, f)
+		} else {
+			failures = append(failures, b.successes(e)...)
 		}
 	}
 	err := b.save()
@@ -255,7 +263,7 @@ func (b *board) step(ctx context.Context) (again time.Duration) {
 		b.enabled = enabled
 		b.Runner.Enable(enabled)
 	}
-	b.Report(partName, failures)
+	b.Report(partName, failures[:min(len(failures), maxFailures)])
 	return again
 }
 

@@ -107,6 +107,13 @@ func (e *entry) request() {
 	}
 }
 
+// release undoes request.
+func (e *entry) release() {
+	e.running = false
+	e.Requested = time.Time{}
+	e.Boot = ""
+}
+
 // failure returns the rule's failure, whose Error is empty if there is none. A problem with its trigger does not count
 // in the daemon's first minute, when the date is often unknown.
 func (e *entry) failure(uptime time.Duration) Failure {

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // lostFor is how long a node reports the lost run of a job that has left it, unless the job succeeds elsewhere.
@@ -19,28 +19,69 @@ const lostFor = 24 * time.Hour
 // it has succeeded. Only then does the list of its old node include it, which ends the alert.
 const movedName = "moved-jobs"
 
-// movedJobs returns those lists by node. It omits jobs on several nodes, whose success may be older than the lost run.
-func movedJobs(h *feature.Host, plans map[string][]workload.Instance) map[string][]Ref {
-	lists := map[string][]Ref{}
-	for _, f := range Failures(h) {
-		on := nodesFor(h.Cluster.Nodes(), plans, f.App, f.Service, workload.DoRun)
-		if len(on) != 1 || on[0] == f.Node {
+// sameRun is how far apart the replicas of a job may start for one due time.
+const sameRun = 10 * time.Second
+
+// movedJob is an entry of those lists.
+type movedJob struct {
+	Ref
+	// LostAt is that of the Failure if the job has several replicas, whose success may be older than the lost run.
+	LostAt int64 `json:"lost_at,omitempty"`
+}
+
+// movedJobs returns those lists by node. reported returns a node's part of its report.
+func movedJobs(
+	nodes []topology.Node, plans map[string][]workload.Instance, failures []Failure, reported func(string) []Failure,
+) map[string][]movedJob {
+	if len(failures) == 0 || topology.Understood(nodes, 4, "moved jobs") != nil {
+		return nil // an older master would show a reported success as a failure
+	}
+	lists := map[string][]movedJob{}
+	for _, f := range failures {
+		on := nodesFor(nodes, plans, f.App, f.Service, workload.DoRun)
+		job := movedJob{Ref: f.Ref}
+		switch {
+		case len(on) == 0, slices.Contains(on, f.Node):
 			continue
+		case len(on) > 1 && f.LostAt == 0: // from a node before format 5
+			continue
+		case len(on) > 1:
+			job.LostAt = f.LostAt
 		}
-		lists[on[0]] = append(lists[on[0]], f.Ref)
-		there, _ := feature.Reported[[]Failure](h, on[0], partName)
-		if slices.ContainsFunc(there, func(o Failure) bool { return o.Ref == f.Ref && o.Error == "" }) {
-			lists[f.Node] = append(lists[f.Node], f.Ref)
+		isSuccess := func(o Failure) bool { return o.Ref == job.Ref && o.LostAt == job.LostAt && o.Error == "" }
+		succeeded := true
+		for _, node := range slices.Compact(on) {
+			lists[node] = append(lists[node], job)
+			succeeded = succeeded && slices.ContainsFunc(reported(node), isSuccess)
+		}
+		if succeeded {
+			lists[f.Node] = append(lists[f.Node], job)
 		}
 	}
 	return lists
 }
 
-// moved reports whether the plan lists the job.
-func (b *board) moved(ref Ref) bool {
-	var list []Ref
+// moved returns the plan's entries for a job.
+func (b *board) moved(ref Ref) []movedJob {
+	var list []movedJob
 	raw := b.plan.Features[movedName]
-	return raw != nil && json.Unmarshal(raw, &list) == nil && slices.Contains(list, ref)
+	if raw == nil || json.Unmarshal(raw, &list) != nil {
+		return nil
+	}
+	return slices.DeleteFunc(list, func(job movedJob) bool { return job.Ref != ref })
+}
+
+// successes returns what to report for a rule without a failure: an entry for each lost run that it has made up for.
+func (b *board) successes(e *entry) (list []Failure) {
+	if len(e.runs) == 0 {
+		return nil
+	}
+	for _, job := range b.moved(e.Ref) {
+		if job.LostAt == 0 || e.runs[0].Start.Sub(time.Unix(job.LostAt, 0)) > sameRun {
+			list = append(list, Failure{Ref: e.Ref, LostAt: job.LostAt})
+		}
+	}
+	return list
 }
 
 // findDeparted collects the jobs that have left the plan during a run, or after an interrupted one. old holds the
@@ -61,7 +102,7 @@ func (b *board) findDeparted(old []*entry) {
 		}
 		e.Interrupted = true
 		e.Served = time.Time{} // another node serves the due times now
-		if !b.moved(e.Ref) {
+		if len(b.moved(e.Ref)) == 0 {
 			b.departed = append(b.departed, e)
 		}
 	}
@@ -84,12 +125,21 @@ func (b *board) lostRuns(date time.Time) (failures []Failure, again time.Duratio
 			return true
 		default:
 			failures = append(failures, Failure{
-				Ref:   e.Ref,
-				Error: "its last run on " + b.plan.Name + " was interrupted, and the job has moved",
+				Ref:    e.Ref,
+				Error:  "its last run on " + b.plan.Name + " was interrupted, and the job has moved",
+				LostAt: e.lastStart().Unix(),
 			})
 			again = loop.Earlier(again, left)
 		}
 		return false
 	})
 	return failures, again
+}
+
+// lastStart returns when the lost run of a departed job began.
+func (e *entry) lastStart() time.Time {
+	if e.Requested.IsZero() {
+		return e.Failed.Start
+	}
+	return e.Requested
 }

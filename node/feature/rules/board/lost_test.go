@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 func TestLostRuns(t *testing.T) {
@@ -38,4 +39,44 @@ func TestLostRuns(t *testing.T) {
 	b.findDeparted(nil)
 	want(now, "running;")
 	want(now.Add(lostFor), "")
+}
+
+func TestLaterSuccessResolvesTheLostRunOfAMovedJob(t *testing.T) {
+	ref := Ref{App: "shop", Service: "dump", Name: "run"}
+	lostAt := time.Now()
+	for name, c := range map[string]struct {
+		on []string
+		// after is the time from the lost run to the last success.
+		after  time.Duration
+		format int
+		want   bool
+	}{
+		"one replica":                  {on: []string{"a"}, after: time.Minute, format: 5, want: true},
+		"replicas on two nodes":        {on: []string{"a", "b"}, after: time.Minute, format: 5, want: true},
+		"replicas on one node":         {on: []string{"a", "a"}, after: time.Minute, format: 5, want: true},
+		"a success of the same run":    {on: []string{"a", "a"}, after: time.Second, format: 5},
+		"a master that cannot read it": {on: []string{"a"}, after: time.Minute, format: 3},
+	} {
+		nodes := []topology.Node{{ID: "a", Format: 5}, {ID: "b", Format: 5}, {ID: "old", Format: c.format}}
+		plans := map[string][]workload.Instance{}
+		for _, node := range c.on {
+			plans[node] = append(plans[node], workload.Instance{App: ref.App, Service: ref.Service})
+		}
+		old := &board{departed: []*entry{{Ref: ref, record: record{Requested: lostAt}}}}
+		failures, _ := old.lostRuns(lostAt)
+		failures[0].Node = "old"
+
+		asked := movedJobs(nodes, plans, failures, func(string) []Failure { return nil })
+		answered := movedJobs(nodes, plans, failures, func(node string) []Failure {
+			list, _ := json.Marshal(asked[node])
+			b := &board{plan: workload.Plan{Features: map[string]json.RawMessage{movedName: list}}}
+			return b.successes(&entry{Ref: ref, runs: []workload.RuleRun{{Start: lostAt.Add(c.after)}}})
+		})
+		if len(asked["old"]) > 0 {
+			t.Errorf("%s: resolved without a success", name)
+		}
+		if got := len(answered["old"]) > 0; got != c.want {
+			t.Errorf("%s: resolved = %t, want %t", name, got, c.want)
+		}
+	}
 }

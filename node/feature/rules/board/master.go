@@ -20,6 +20,7 @@ import (
 const (
 	// partName names the feature's part of plans and reports. The others name the handlers on a node.
 	partName, statusCall, runCall = "rules", "rule-status", "rule-run"
+	resultsCall                   = "rule-results"
 	statusTimeout                 = 3 * time.Second
 	// maxAnswer limits a node's answer, in bytes.
 	maxAnswer = 4 << 20
@@ -44,6 +45,8 @@ type Failure struct {
 	Marks workload.Marks `json:"error_marks,omitempty"`
 	// Output holds the last lines of the failed run.
 	Output []string `json:"output,omitempty"`
+	// LostAt is the time of a lost run, in Unix seconds. A success repeats that of the movedJob that it answers.
+	LostAt int64 `json:"lost_at,omitempty"`
 }
 
 // part is what a node needs to run the rules of one app.
@@ -73,7 +76,10 @@ func Serve(h *feature.Host, values func(app string) map[string]any) {
 		return func(node string) any { return parts[node] } // a nil map adds nothing to the plan
 	})
 	h.PlanWith(movedName, func(plans map[string][]workload.Instance) func(string) any {
-		lists := movedJobs(h, plans)
+		lists := movedJobs(h.Cluster.Nodes(), plans, Failures(h), func(node string) []Failure {
+			reported, _ := feature.Reported[[]Failure](h, node, partName)
+			return reported
+		})
 		return func(node string) any { return lists[node] }
 	})
 	h.Admit(func(app workload.App) error {

@@ -24,36 +24,38 @@ const (
 	keptRuns, failureLines = 10, 3
 	// frequent is the interval below which runs cause no events and no writes, except for a failure or recovery.
 	frequent = time.Hour
+	// alreadyRunning is part of the refusal of a busy node. Masters recognize it, so it must not change.
+	alreadyRunning = "is already running on"
 )
 
 // start performs a rule's action in the background. resume is the Requested time of a run that an earlier daemon
-// started, or zero. result, if not nil, must have room for the result.
-func (b *board) start(ctx context.Context, e *entry, resume time.Time, result chan<- workload.RuleRun) {
+// started, or zero. manual is nil unless a user has requested the run.
+func (b *board) start(ctx context.Context, e *entry, resume time.Time, manual *receipt) {
 	e.running = true
 	r := e.rule.Rule
 	statuses := b.statuses(e)
 	began := time.Now()
-	sameBoot := !resume.IsZero() && e.Boot == machine.StartID()
-	var jobs []runner.Job
-	for _, i := range b.plan.Instances {
-		job := runner.Job{
-			App:      e.App,
-			Service:  e.Service,
-			Slot:     i.Slot,
-			Timeout:  time.Duration(r.Timeout),
-			Resume:   resume,
-			SameBoot: sameBoot,
-		}
-		if i.App == e.App && i.Service == e.Service && i.Gate == workload.GateJob && !slices.Contains(jobs, job) {
-			jobs = append(jobs, job)
-		}
+	job := runner.Job{
+		App:      e.App,
+		Service:  e.Service,
+		Timeout:  time.Duration(r.Timeout),
+		Resume:   resume,
+		SameBoot: !resume.IsZero() && e.Boot == machine.StartID(),
+	}
+	var slots []string
+	if manual != nil {
+		manual.supervised = true
+		slots = manual.Order.Slots
+	}
+	if len(slots) == 0 {
+		slots = b.jobSlots(e, !resume.IsZero())
 	}
 	b.runs.Go(func() {
-		var run workload.RuleRun
+		var run outcome
 		if r.Do == workload.DoRun {
-			run = b.runJobs(ctx, jobs)
+			run = b.runJobs(ctx, job, slots)
 		} else {
-			run = b.exec(ctx, r, statuses)
+			run = outcome{RuleRun: b.exec(ctx, r, statuses), Served: slots}
 		}
 		if ctx.Err() != nil {
 			return // the next daemon takes the job over
@@ -65,24 +67,67 @@ func (b *board) start(ctx context.Context, e *entry, resume time.Time, result ch
 		date, _ := b.Clock.Date()
 		run.Start = date.Add(-took).UTC().Round(time.Millisecond)
 		run.Duration = topology.Duration(took.Round(time.Millisecond))
-		if b.do(ctx, func(context.Context) { b.finish(e, run) }) == nil && result != nil {
-			result <- run
-		}
+		_ = b.do(ctx, func(context.Context) { b.end(e, run, manual) }) // or the next daemon takes the job over
 	})
 }
 
-// runJobs runs the node's replicas of a job together, and returns a failed run if there is one.
-func (b *board) runJobs(ctx context.Context, jobs []runner.Job) workload.RuleRun {
-	if len(jobs) == 0 {
-		return workload.RuleRun{Error: "not started: the node has no instance of the job"}
+// jobSlots returns the slots of a job on this node. A new run omits a replica that was stopped in order to move.
+func (b *board) jobSlots(e *entry, resumed bool) (slots []string) {
+	for _, i := range b.plan.Instances {
+		ofJob := i.App == e.App && i.Service == e.Service && i.Gate == workload.GateJob
+		mayRun := resumed || !i.Stopped || i.Wait != ""
+		if ofJob && mayRun && !slices.Contains(slots, i.Slot) {
+			slots = append(slots, i.Slot)
+		}
 	}
-	runs := make([]workload.RuleRun, len(jobs))
+	return slots
+}
+
+// runJobs runs the node's replicas of a job together.
+func (b *board) runJobs(ctx context.Context, job runner.Job, slots []string) outcome {
+	if len(slots) == 0 {
+		return outcome{RuleRun: workload.RuleRun{Error: "not started: the node has no instance of the job"}}
+	}
+	runs := make([]workload.RuleRun, len(slots))
 	var all sync.WaitGroup
-	for n, job := range jobs {
-		all.Go(func() { runs[n], _ = b.Runner.RunJob(ctx, job) }) // fails only when ctx is done
+	for n, slot := range slots {
+		replica := job
+		replica.Slot = slot
+		all.Go(func() { runs[n], _ = b.Runner.RunJob(ctx, replica) }) // fails only when ctx is done
 	}
 	all.Wait()
-	return runs[max(0, slices.IndexFunc(runs, func(r workload.RuleRun) bool { return r.Error != "" }))]
+	return outcomeOf(slots, runs)
+}
+
+// outcomeOf merges the runs of slots. A replica that left before it started does not fail the run of the others.
+func outcomeOf(slots []string, runs []workload.RuleRun) outcome {
+	result := outcome{RuleRun: runs[0]}
+	var started []workload.RuleRun
+	for n, run := range runs {
+		if run.Error == runner.NotStarted {
+			result.Unstarted = append(result.Unstarted, slots[n])
+			continue
+		}
+		result.Served = append(result.Served, slots[n])
+		started = append(started, run)
+	}
+	if len(started) > 0 {
+		result.RuleRun = worst(started)
+	}
+	return result
+}
+
+// end completes what start began. A manual run that has not started is no failure of the rule: the master passes it to
+// the job's new node, or else the user gets the error.
+func (b *board) end(e *entry, run outcome, manual *receipt) {
+	if manual != nil && run.Error == runner.NotStarted {
+		e.release()
+	} else {
+		b.finish(e, run.RuleRun)
+	}
+	if manual != nil {
+		b.settle(manual, run)
+	}
 }
 
 // exec runs a rule's command in the first ready container.
@@ -111,9 +156,7 @@ func (b *board) exec(ctx context.Context, r workload.Rule, statuses []workload.I
 
 // finish records the result of a run.
 func (b *board) finish(e *entry, run workload.RuleRun) {
-	e.running = false
-	e.Requested = time.Time{}
-	e.Boot = ""
+	e.release()
 	e.runs = append([]workload.RuleRun{run}, e.runs[:min(len(e.runs), keptRuns-1)]...)
 	failed := run.Error != ""
 	message := workload.Say("succeeded")
@@ -161,25 +204,46 @@ func (b *board) serveStatus(ctx context.Context, request json.RawMessage, s io.R
 }
 
 // serveRun runs a rule regardless of its trigger, and writes the result. The run continues if the caller disconnects.
-func (b *board) serveRun(ctx context.Context, request json.RawMessage, s io.ReadWriter) (refusal error) {
-	var ref Ref
-	if err := json.Unmarshal(request, &ref); err != nil {
+func (b *board) serveRun(ctx context.Context, request json.RawMessage, s io.ReadWriter) error {
+	var o order
+	if err := json.Unmarshal(request, &o); err != nil {
 		return err
 	}
-	result := make(chan workload.RuleRun, 1)
-	start := func(ctx context.Context) { refusal = b.runNow(ctx, ref, result) }
+	var accepted *receipt
+	var refusal error
+	start := func(ctx context.Context) { accepted, refusal = b.runNow(ctx, o) }
 	if err := b.do(ctx, start); err != nil || refusal != nil {
 		return cmp.Or(err, refusal)
 	}
-	select {
-	case run := <-result:
-		return json.NewEncoder(s).Encode(run)
-	case <-ctx.Done():
-		return ctx.Err()
+	result, err := accepted.wait(ctx)
+	if err != nil {
+		return err
 	}
+	return json.NewEncoder(s).Encode(result)
 }
 
-func (b *board) runNow(ctx context.Context, ref Ref, result chan<- workload.RuleRun) error {
+// runNow starts a manual run, unless the node has accepted the same order before.
+func (b *board) runNow(ctx context.Context, o order) (*receipt, error) {
+	for _, r := range b.receipts {
+		if r.isFor(o) && slices.Equal(r.Order.Slots, o.Slots) {
+			return r, nil
+		}
+	}
+	e, err := b.runnable(o.Ref)
+	if err != nil {
+		return nil, err
+	}
+	accepted := b.accept(o)
+	e.request()
+	if err := b.save(); err != nil {
+		b.Logger.Warn("cannot store the state of rules", "error", err)
+	}
+	b.start(ctx, e, time.Time{}, accepted)
+	return accepted, nil
+}
+
+// runnable returns the rule that ref selects, or why it cannot run now.
+func (b *board) runnable(ref Ref) (*entry, error) {
 	found := slices.DeleteFunc(slices.Clone(b.entries), func(e *entry) bool {
 		if e.App != ref.App || e.Service != ref.Service {
 			return true
@@ -189,26 +253,21 @@ func (b *board) runNow(ctx context.Context, ref Ref, result chan<- workload.Rule
 		return e.Name != ref.Name && !implied
 	})
 	if len(found) == 0 {
-		return api.NotFoundf("rule %.200q not found on node %s", ref, b.plan.Name).
+		return nil, api.NotFoundf("rule %.200q not found on node %s", ref, b.plan.Name).
 			WithHint("run it on a node that has its service")
 	}
 	e := found[0]
 	switch {
 	case len(found) > 1:
-		return api.Invalidf("service %s has several rules", ref).WithHint("name one, such as %s", e)
+		return nil, api.Invalidf("service %s has several rules", ref).WithHint("name one, such as %s", e)
 	case e.def.Do == workload.DoEnable:
-		return api.Invalidf("rule %s only follows its condition", e).
+		return nil, api.Invalidf("rule %s only follows its condition", e).
 			WithHint("set its signals with `piccolo signal set`")
+	case b.busy(e): // also if it is suspended: a moving job finishes its run, and its new node must not begin another
+		return nil, api.Conflictf("rule %s %s %s", e, alreadyRunning, b.plan.Name).WithHint("wait for the run to end")
 	case e.rule == nil, e.suspended != "":
-		return api.Conflictf("cannot run rule %s: %s", e, e.status().Problem).
+		return nil, api.Conflictf("cannot run rule %s: %s", e, e.status().Problem).
 			WithHint("run `piccolo app show %s` for details", e.App)
-	case b.busy(e):
-		return api.Conflictf("rule %s is already running on %s", e, b.plan.Name).WithHint("wait for the run to end")
 	}
-	e.request()
-	if err := b.save(); err != nil {
-		b.Logger.Warn("cannot store the state of rules", "error", err)
-	}
-	b.start(ctx, e, time.Time{}, result)
-	return nil
+	return e, nil
 }
