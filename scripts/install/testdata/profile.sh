@@ -32,12 +32,32 @@ await() {
   done
 }
 
+# imitate_board ADDRESS gives a board a time service and a load of its own. The lab's boards share this machine's clock
+# and load, and Piccolo would warn about both.
+imitate_board() {
+  ssh "root@$1" sh -e <<'SCRIPT'
+rm /home/pi/.bashrc # its greeting would be in the output
+cp /bin/sleep /usr/local/sbin/ntpd
+echo '0.10 0.10 0.10 1/100 100' >/etc/loadavg
+cat >/etc/systemd/system/imitation.service <<UNIT
+[Unit]
+Before=piccolo.service
+[Service]
+ExecStartPre=mount --bind /etc/loadavg /proc/loadavg
+ExecStart=ntpd infinity
+[Install]
+WantedBy=multi-user.target
+UNIT
+systemctl enable --quiet --now imitation
+SCRIPT
+}
+
 # create_cluster makes masters of the first three boards. Only a board that joins keeps its preset node key, so the
 # sixth board creates the cluster and then leaves it.
 create_cluster() {
   local n
   for n in 1 2 3 4 5 6; do
-    ssh root@10.77.0.1$n 'rm /home/pi/.bashrc' # its greeting would be in the output
+    imitate_board 10.77.0.1$n
   done
   for n in 1 2 3; do
     ssh root@10.77.0.1$n 'podman pull -q docker.io/library/postgres:17 && sync -f /var/lib/containers'
@@ -68,3 +88,9 @@ protect() { sed -i "s/^  $1:\$/&\n    x-piccolo: {copies: 1}/" compose.yaml; }
 
 await_protected() { await 'State +protected' piccolo volume show "$1"; }
 await_database() { await 'accepting' piccolo exec db -- pg_isready; }
+
+# prepare_nas gives the fifth board an SFTP account, whose key is ~/nas.key.
+prepare_nas() {
+  cp ~/plain ~/nas.key
+  ssh root@10.77.0.15 'useradd -m anna && cp -r .ssh ~anna && chown -R anna ~anna && install -d -o anna /srv/backups'
+}
