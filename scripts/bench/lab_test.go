@@ -85,6 +85,7 @@ func checkFile(t *testing.T, path string) {
 		"leader lost by unplug → write accepted", "sub replaces a lost master → it votes", "standby: piccolo recover → it is the master", "deploy → running, 1 instance", "deploy → healthy, 3 instances",
 		"podman run at the same time, 3 instances", "board dead → its replica serves elsewhere", "rolling update of 5 replicas: failed requests",
 		"sub, 20 containers: memory (RSS)", "start of the daemon without a master → 20 containers run", "reconnect → the masters' view is current", "systemd: piccolo join → Ready", "whole sub, 10 containers: memory", "deploy at the parent → it runs in 2 clusters", "a board on a wan link, idle, both ways", "wifi: unplug → NotReady", "protected volume: bulk write", "wan: SIGSTOP → NotReady", "binary, linux/" + r.Machine.Arch,
+		bulkRow + ", against a plain volume",
 	} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%q is missing in %v", want, names)

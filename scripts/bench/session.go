@@ -122,6 +122,7 @@ func groups() []group {
 		{"commits", stored, measureCommits},
 		{"volumes", stored, measureVolumes},
 		{"cards", carded, measureCommits},
+		{"bulk", carded, measureBulk},
 		{"scale", solo, measureScale},
 		{"arm", mixed, measureARM},
 	}

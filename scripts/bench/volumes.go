@@ -20,7 +20,6 @@ const (
 	protectedVolume = "{x-piccolo: {copies: 1, size: 512m, history: 1g}}"
 	// volumeRuns limits the samples of each fault, because every one is followed by a boot and a catch-up.
 	volumeRuns = 3
-	bulkMB     = 200
 )
 
 // volumes measures a cluster of one master and two subs.
@@ -180,21 +179,11 @@ func (v volumes) threeDisks(ctx context.Context, db postgres.Database) error {
 			return err
 		}
 	}
-	// Random data cannot be compressed. It is generated first, so that only the write is timed.
-	out, err := v.lab.Run(ctx, nil, "exec", holders[0], "--", "sh", "-ec", fmt.Sprintf(`head -c %dMB /dev/urandom >/tmp/random
-data=/proc/$(podman inspect --format '{{.State.Pid}}' $(podman ps -q --filter label=io.piccolo.app=bulk))/root/data
-began=$(date +%%s%%N)
-dd if=/tmp/random of=$data/random bs=1M conv=fsync status=none
-echo $(($(date +%%s%%N) - began))
-rm /tmp/random`, bulkMB))
+	rate, err := v.bulkWrite(ctx, holders[0], "bulk")
 	if err != nil {
 		return err
 	}
-	took, err := time.ParseDuration(strings.TrimSpace(out) + "ns")
-	if err != nil {
-		return err
-	}
-	v.add("protected volume: bulk write", "MB/s", atLeast(70, "≥ 70 MB/s"), bulkMB/took.Seconds(), "the target is 70 %% of a 100 MB/s link")
+	v.add("protected volume: bulk write", "MB/s", atLeast(70, "≥ 70 MB/s"), rate, "the target is 70 %% of a 100 MB/s link")
 	memory, err := v.diskServers("status", "RssAnon:")
 	if err != nil {
 		return err
