@@ -1,10 +1,11 @@
 # Run `make` to list the targets.
 SHELL := /bin/bash
 
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
-COMMIT ?= $(shell git rev-parse HEAD 2>/dev/null)
+SOURCE := $(shell scripts/version)
+VERSION ?= $(word 1,$(SOURCE))
+COMMIT ?= $(word 2,$(SOURCE))
 # The commit time, so that builds are reproducible.
-BUILD_TIME ?= $(shell TZ=UTC git log -1 --format=%cd --date=format-local:%Y-%m-%dT%H:%M:%SZ 2>/dev/null)
+BUILD_TIME ?= $(word 3,$(SOURCE))
 LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT) -X main.buildTime=$(BUILD_TIME)
 NODES ?= 3
 TOPOLOGY ?= basic

@@ -3,6 +3,8 @@ package main
 
 import (
 	"context"
+	_ "embed"
+	"fmt"
 	"os"
 	"os/signal"
 	"regexp"
@@ -15,9 +17,18 @@ import (
 	"piccolo.io/piccolo/node/cli"
 )
 
+// sourceVersion is the version of the latest release. Builds of later commits append their commit to it; see
+// docs/dev/releasing.md.
+const sourceVersion = "1.0.0-rc.1"
+
+// archivedCommit begins with a commit and its Unix time if the source comes from `git archive`.
+//
+//go:embed scripts/release/archive.txt
+var archivedCommit string
+
 // These variables are set by the linker: -ldflags "-X main.version=…". buildTime is in RFC 3339 format.
 var (
-	version   = "dev"
+	version   = ""
 	commit    = ""
 	buildTime = ""
 	// releaseKeys is a comma-separated list of minisign public keys.
@@ -41,32 +52,53 @@ func run() int {
 	})
 }
 
-// built returns the values set by the linker, falling back to the build information that Go embeds.
+// built returns the values set by the linker, falling back to what the source and the go command have recorded.
 func built() cli.Build {
 	b := cli.Build{Version: version, Commit: commit, Time: buildTime}
+	if info, ok := debug.ReadBuildInfo(); ok && version == "" {
+		b = builtWithoutMake(info)
+	}
 	if releaseKeys != "" {
 		b.Keys = strings.Split(releaseKeys, ",")
 	}
-	info, ok := debug.ReadBuildInfo()
-	if version != "dev" || !ok {
-		return b
-	}
-	if v := info.Main.Version; v != "" && v != "(devel)" {
-		b.Version = v
-	}
-	// `go install …@main` embeds no VCS information, but the pseudo-version contains the commit.
-	if m := regexp.MustCompile(`[.-](\d{14})-([0-9a-f]{12})$`).FindStringSubmatch(b.Version); m != nil {
-		if at, err := time.Parse("20060102150405", m[1]); err == nil {
-			b.Time, b.Commit = at.Format(time.RFC3339), m[2]
-		}
-	}
+	return b
+}
+
+// builtWithoutMake describes a binary from `go build` or `go install`. Go does not record a commit's subject, by which
+// scripts/version recognizes a release, so the version names the commit unless that is tagged.
+func builtWithoutMake(info *debug.BuildInfo) cli.Build {
+	settings := map[string]string{}
 	for _, s := range info.Settings {
-		switch s.Key {
-		case "vcs.revision":
-			b.Commit = s.Value
-		case "vcs.time":
-			b.Time = s.Value
-		}
+		settings[s.Key] = s.Value
+	}
+	b := cli.Build{Commit: settings["vcs.revision"], Time: settings["vcs.time"]}
+	if b.Commit == "" {
+		b.Commit, b.Time = commitOutsideGit(info.Main.Version)
+	}
+	switch {
+	case info.Main.Version == "v"+sourceVersion:
+		b.Version = sourceVersion
+	case b.Commit == "":
+		b.Version = sourceVersion + "+unknown"
+	case settings["vcs.modified"] == "true":
+		b.Version = fmt.Sprintf("%s+%.8s.dirty", sourceVersion, b.Commit)
+	default:
+		b.Version = fmt.Sprintf("%s+%.8s", sourceVersion, b.Commit)
 	}
 	return b
+}
+
+// commitOutsideGit returns the commit and time of a source archive, or of a module's pseudo-version as in
+// `go install …@main`. Both are empty for any other source.
+func commitOutsideGit(moduleVersion string) (hash, committed string) {
+	var seconds int64
+	if _, err := fmt.Sscan(archivedCommit, &hash, &seconds); err == nil {
+		return hash, time.Unix(seconds, 0).UTC().Format(time.RFC3339)
+	}
+	if m := regexp.MustCompile(`[.-](\d{14})-([0-9a-f]{12})$`).FindStringSubmatch(moduleVersion); m != nil {
+		if at, err := time.Parse("20060102150405", m[1]); err == nil {
+			return m[2], at.Format(time.RFC3339)
+		}
+	}
+	return "", ""
 }

@@ -5,7 +5,6 @@ package install
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -19,21 +18,9 @@ import (
 // TestUpgradeFromTheFirstRelease: its boards cannot upgrade themselves, and go through the same gate over SSH.
 func TestUpgradeFromTheFirstRelease(t *testing.T) {
 	l := newLaptop(t, "trixie", "bookworm", "trixie")
-	path, err := exec.Command("../lab/build", "piccolo", "0bffca2").Output()
-	l.check(err)
-	old, err := os.ReadFile(strings.TrimSpace(string(path)))
-	l.check(err)
-	master, addresses := l.Board(1), []string{}
-	for _, b := range l.Boards() {
-		b.WriteFile("/usr/local/bin/piccolo", string(old))
-		b.Exec("chmod", "755", "/usr/local/bin/piccolo")
-		b.Containers(0)
-		if addresses = append(addresses, "pi@"+b.Address()); b == master {
-			b.Exec("piccolo", "init")
-		} else {
-			b.Exec(strings.Fields(master.Exec("piccolo", "token", "create"))[:5]...)
-		}
-	}
+	l.startReleasedCluster("0bffca2")
+	master := l.Board(1)
+	addresses := strings.Fields(l.allLogins())
 	master.WriteFile("/root/compose.yaml", "name: shop\nservices:\n  web:\n    image: localhost/web:1\n    deploy: {mode: global}\n")
 	master.Exec("piccolo", "deploy", "-f", "/root/compose.yaml")
 	each := func(command ...string) (out string) {

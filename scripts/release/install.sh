@@ -11,9 +11,9 @@ usage: sh install.sh [--destdir DIR] [TARBALL]
 Run this script in the unpacked tarball, or pass the tarball as an argument. It
 verifies the checksums (also the tarball's, if SHA256SUMS is next to it), the
 architecture and the free space. It then installs the binary, the systemd units,
-the shell completions and, if there is none yet, the configuration file. It does
-not start or enable the service: `piccolo init` and `piccolo join` do that. Run
-it again to repair, upgrade or roll back.
+the shell completions, the man page and, if there is none yet, the configuration
+file. It does not start or enable the service: `piccolo init` and `piccolo join`
+do that. Run it again to repair, upgrade or roll back.
 
   --uninstall    stop the service and remove the installed files, but keep the
                  node's data in /var/lib/piccolo, a modified configuration and
@@ -80,6 +80,7 @@ own=$share/piccolo
 bash=$share/bash-completion/completions/piccolo
 zsh=$share/zsh/site-functions/_piccolo
 fish=$share/fish/vendor_completions.d/piccolo.fish
+man=$share/man/man1/piccolo.1
 
 # booted succeeds if the target is this machine and it is running systemd.
 booted() { [ -z "$destdir" ] && [ -d /run/systemd/system ]; }
@@ -114,6 +115,7 @@ each_file() {
   "$1" "$here/completions/piccolo.bash" "$bash" 644
   "$1" "$here/completions/_piccolo" "$zsh" 644
   "$1" "$here/completions/piccolo.fish" "$fish" 644
+  "$1" "$here/man/piccolo.1" "$man" 644
   [ -e "$config" ] || "$1" "$here/piccolo.yaml" "$config" 644
   for file in docs licenses; do "$1" "$here/$file" "$own/$file" 755; done
   for file in LICENSE install.sh piccolo.yaml RELEASE; do "$1" "$here/$file" "$own/$file" 644; done
@@ -380,7 +382,7 @@ uninstall() {
   rmdir "$data" 2>/dev/null || true
   if [ -n "$purge" ]; then rm -f "$dropin"; fi
   rm -f "$bin" "$podman" "$journal" "$networkmanager" "$destdir/etc/udev/rules.d/90-piccolo-wifi.rules" "$bash" "$zsh" "$fish"
-  rm -f "$destdir/usr/share/containers/oci/hooks.d/piccolo.json"
+  rm -f "$man" "$destdir/usr/share/containers/oci/hooks.d/piccolo.json"
   rm -rf "$own"
   rmdir "$unit.d" "${podman%/*}" "${journal%/*}" "${config%/*}" 2>/dev/null || true
   if ! has /usr/sbin/NetworkManager; then rmdir "${networkmanager%/*}" "${networkmanager%/*/*}" 2>/dev/null || true; fi

@@ -25,6 +25,7 @@ var installed = []string{
 	"usr/local/share/bash-completion/completions/piccolo",
 	"usr/local/share/zsh/site-functions/_piccolo",
 	"usr/local/share/fish/vendor_completions.d/piccolo.fish",
+	"usr/local/share/man/man1/piccolo.1",
 	"usr/local/share/piccolo/LICENSE",
 	"usr/local/share/piccolo/RELEASE",
 	"usr/local/share/piccolo/docs/install.md",
@@ -45,7 +46,7 @@ func tree(t *testing.T, arch string) string {
 	for name, text := range map[string]string{
 		"piccolo": "#!/bin/sh\necho piccolo v1\n", "install.sh": string(script), "RELEASE": "version=v1\narch=" + arch + "\n",
 		"piccolo.service": "[Service]\n", "podman.service.conf": "[Service]\n", "networkmanager.conf": "[keyfile]\n",
-		"piccolo.yaml": "# nothing\n", "LICENSE": "free\n", "docs/install.md": "# Installing\n",
+		"piccolo.yaml": "# nothing\n", "LICENSE": "free\n", "docs/install.md": "# Installing\n", "man/piccolo.1": ".TH\n",
 		"completions/piccolo.bash": "b\n", "completions/_piccolo": "z\n", "completions/piccolo.fish": "f\n", "licenses/modules.txt": "go\n",
 	} {
 		write(t, filepath.Join(dir, name), text, 0o644)

@@ -50,7 +50,7 @@ func (r *releases) testMac(t *testing.T) {
 	r.makeRelease(projectRoot(t), dist, "ARCH="+runtime.GOARCH+",darwin-arm64").must(t)
 	expect(t, "checksums", command{dir: dist, args: []string{"sha256sum", "-c", "SHA256SUMS"}}.must(t), top+".tar.gz: OK")
 	command{dir: dist, args: []string{"tar", "-xzf", top + ".tar.gz"}}.must(t)
-	expect(t, "tarball", command{dir: dist, args: []string{"env", "LC_ALL=C", "ls", "-m", top}}.must(t), "LICENSE, completions, docs, licenses, piccolo\n")
+	expect(t, "tarball", command{dir: dist, args: []string{"env", "LC_ALL=C", "ls", "-m", top}}.must(t), "LICENSE, completions, docs, licenses, man, piccolo\n")
 	program, err := macho.Open(filepath.Join(dist, top, "piccolo"))
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +76,7 @@ func TestReleaseIsReproducible(t *testing.T) {
 	first := filepath.Dir(r.tarball(t, runtime.GOARCH))
 	copied, tools, dist := filepath.Join(t.TempDir(), "else where"), t.TempDir(), t.TempDir()
 	copySource(t, copied)
-	for _, name := range []string{"go", "git", "make", "nice"} {
+	for _, name := range []string{"go", "git", "make", "nice", "env"} {
 		path, err := exec.LookPath(name)
 		if err == nil {
 			err = os.Symlink(path, filepath.Join(tools, name))
@@ -116,8 +116,10 @@ func TestGoInstall(t *testing.T) {
 	source, proxy := filepath.Join(dir, "source"), filepath.Join(dir, "proxy", module, "@v")
 	copySource(t, source)
 	cache := strings.TrimSpace(command{args: []string{"go", "env", "GOMODCACHE"}}.must(t))
+	described := strings.Fields(command{args: []string{"../version"}}.must(t))[0]
+	released, _, _ := strings.Cut(described, "+")
 	for version, says := range map[string]string{
-		"v0.9.0":                               "piccolo v0.9.0 linux/",
+		"v" + released:                         "piccolo " + released + " linux/",
 		"v0.9.1-0.20260131120000-0123456789ab": "commit 0123456789ab, built 2026-01-31T12:00:00Z",
 	} {
 		write(t, filepath.Join(proxy, "list"), version+"\n", 0o644)

@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -132,7 +133,7 @@ func (r *releases) testTarball(t *testing.T) {
 		"piccolo", "install.sh", "piccolo.service", "podman.service.conf", "networkmanager.conf", "piccolo.yaml", "docs/install.md", "docs/compose.md", "docs/recovery.md", "docs/dev/offline.md", "LICENSE", "RELEASE",
 		"docs/examples/README.md", "docs/examples/time/compose.yaml", "docs/examples/time/Containerfile",
 		"completions/piccolo.bash", "completions/_piccolo", "completions/piccolo.fish", "licenses/modules.txt",
-		"licenses/console/preact/LICENSE", "licenses/console/xterm/LICENSE",
+		"licenses/console/preact/LICENSE", "licenses/console/xterm/LICENSE", "man/piccolo.1",
 	} {
 		e := have[file]
 		want := int64(0o644)
@@ -146,9 +147,31 @@ func (r *releases) testTarball(t *testing.T) {
 	program := write(t, filepath.Join(t.TempDir(), "piccolo"), string(have["piccolo"].text), 0o755)
 	expect(t, "version", command{args: []string{program, "version"}}.must(t), "piccolo "+testVersion+" linux/"+arch)
 	r.licences(t, program, have)
+	checkManPage(t, string(have["man/piccolo.1"].text))
 
 	dist := filepath.Dir(r.tarball(t, arch))
 	expect(t, "SHA256SUMS beside the tarball", command{dir: dist, args: []string{"sha256sum", "-c", "SHA256SUMS"}}.must(t), name+".tar.gz: OK")
+}
+
+// checkManPage checks that the page has a section for each command in the generated table of docs/commands.md.
+func checkManPage(t *testing.T, page string) {
+	t.Helper()
+	reference, err := os.ReadFile("../../docs/commands.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, table, _ := strings.Cut(string(reference), "-update -->")
+	table, _, _ = strings.Cut(table, "<!-- End")
+	rows := regexp.MustCompile("(?m)^\\| `([a-z-]+(?: [a-z][a-z-]*)*)[ `]").FindAllStringSubmatch(table, -1)
+	if len(rows) < 100 {
+		t.Fatalf("got %d commands from docs/commands.md, want at least 100", len(rows))
+	}
+	page = strings.ReplaceAll(page, `\-`, "-")
+	for _, row := range rows {
+		if got := strings.Count(page, ".SS piccolo "+row[1]+"\n"); got != 1 {
+			t.Errorf("the man page has %d sections for %q, want 1", got, row[1])
+		}
+	}
 }
 
 // licences checks that every module that the program says it contains has its

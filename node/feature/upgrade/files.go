@@ -26,6 +26,7 @@ func installed() []string {
 		"usr/local/share/bash-completion/completions/piccolo",
 		"usr/local/share/zsh/site-functions/_piccolo",
 		"usr/local/share/fish/vendor_completions.d/piccolo.fish",
+		"usr/local/share/man/man1/piccolo.1",
 		"usr/local/share/piccolo",
 	}
 }

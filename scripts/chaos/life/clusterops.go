@@ -144,7 +144,10 @@ func (u *user) upgrade() {
 	require(harness, json.Unmarshal([]byte(must(shell(u.ctx, u.dir, u.Binary+" version -o json"))), &built))
 	root, dir := filepath.Join(u.Lab.Path, "../../.."), filepath.Join(u.dir, u.name, "dist")
 	manifest, files := must(pack.NewManifest(root, built.Version, time.Now())), must(pack.Source(root))
-	for _, name := range []string{"completions/piccolo.bash", "completions/_piccolo", "completions/piccolo.fish", "licenses/modules.txt"} {
+	for _, name := range []string{
+		"completions/piccolo.bash", "completions/_piccolo", "completions/piccolo.fish",
+		"licenses/modules.txt", "man/piccolo.1",
+	} {
 		files[name] = []byte("# a release for tests\n")
 	}
 	files["piccolo"] = must(os.ReadFile(u.Binary))

@@ -45,6 +45,13 @@ func (b *builder) build(targets []target) error {
 			return err
 		}
 	}
+	if common["man/piccolo.1"], err = manPage(b.manifest, b.help); err != nil {
+		return err
+	}
+	getScript, err := os.ReadFile("scripts/release/get.sh")
+	if err != nil {
+		return err
+	}
 	for _, t := range targets {
 		if err := b.tarball(t, common); err != nil {
 			return err
@@ -54,6 +61,7 @@ func (b *builder) build(targets []target) error {
 	if err := errors.Join(
 		os.Remove(b.programPath()),
 		os.WriteFile(filepath.Join(b.dir, "install.sh"), common["install.sh"], 0o755),
+		os.WriteFile(filepath.Join(b.dir, "get.sh"), getScript, 0o755),
 		os.WriteFile(filepath.Join(b.dir, keysFile), b.keys.list(), 0o644),
 	); err != nil {
 		return err
@@ -65,6 +73,17 @@ func (b *builder) build(targets []target) error {
 }
 
 func (b *builder) programPath() string { return filepath.Join(b.dir, "piccolo") }
+
+// help returns the help of a command. The environment is empty, so that the builder's settings cannot appear in it.
+func (b *builder) help(command string) (string, error) {
+	cmd := exec.Command(b.programPath(), strings.Fields(command+" --help")...)
+	cmd.Env = []string{}
+	text, err := cmd.CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("piccolo %s --help: %w: %s", command, err, text)
+	}
+	return string(text), nil
+}
 
 func (b *builder) compile(t target) ([]byte, error) {
 	if program, ok := b.programs[t]; ok {

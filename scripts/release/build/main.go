@@ -35,7 +35,8 @@ func run(args []string, getenv func(string) string, log io.Writer) error {
 	}
 	at, err := time.Parse(time.RFC3339, *committed)
 	if err != nil {
-		return errors.New("the commit time is unknown: outside a git checkout, run make release VERSION=v1.2.0 BUILD_TIME=2026-01-31T12:00:00Z")
+		return errors.New("the commit time is unknown: outside a git checkout or a git archive, " +
+			"run make release VERSION=1.2.0 BUILD_TIME=2026-01-31T12:00:00Z")
 	}
 	if b.manifest, err = pack.NewManifest(".", *version, at); err != nil {
 		return err

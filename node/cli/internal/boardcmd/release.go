@@ -53,9 +53,18 @@ func (a *Commands) openRelease(c *ucli.Context) (*release.Set, error) {
 	return set, nil
 }
 
+// programPath returns the path of this binary. On macOS, os.Executable returns the link through which it was started.
+func programPath() (string, error) {
+	program, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	return filepath.EvalSymlinks(program)
+}
+
 // unpackedIn returns the directory of this binary if it is an unpacked tarball, and otherwise "".
 func unpackedIn() string {
-	program, err := os.Executable()
+	program, err := programPath()
 	if _, missing := os.Stat(filepath.Join(filepath.Dir(program), pack.InfoFile)); err != nil || missing != nil {
 		return ""
 	}
@@ -83,7 +92,7 @@ func findRelease(c *ucli.Context) (*release.Set, error) {
 	places := []string{c.String("release")}
 	if !c.IsSet("release") {
 		places = []string{"dist"}
-		if program, err := os.Executable(); err == nil {
+		if program, err := programPath(); err == nil {
 			places = slices.Insert(places, 0, filepath.Dir(program))
 		}
 		if dir := unpackedIn(); dir != "" { // a tarball that was unpacked in the release's directory

@@ -20,7 +20,7 @@ type Streams struct {
 
 // Build describes the build of this binary.
 type Build struct {
-	// Version is a release version, such as "v1.2.0", or "dev".
+	// Version is that of a release, such as "1.2.0", or of a later commit, such as "1.2.0+0123abcd".
 	Version string
 	// Commit is the source revision, or empty if unknown.
 	Commit string

@@ -58,10 +58,8 @@ func Write(t testing.TB, dir string, o Options) *release.Set {
 	files, err := pack.Source(root)
 	must(t, err)
 	placeholders := []string{
-		"completions/piccolo.bash",
-		"completions/_piccolo",
-		"completions/piccolo.fish",
-		"licenses/modules.txt",
+		"completions/piccolo.bash", "completions/_piccolo", "completions/piccolo.fish",
+		"licenses/modules.txt", "man/piccolo.1",
 	}
 	for _, name := range placeholders {
 		files[name] = []byte("# a release for tests\n")
