@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -93,7 +94,8 @@ func TestBadUpgradeRollsBack(t *testing.T) {
 				if b == master {
 					except = " --except " + sub.Name
 				}
-				f.piccolo(master, fails(1, "stopped at "+b.Name+": .*"+c.reason+".*rolled back to "+f.version), "upgrade "+dir+" --watch 3s --timeout 15s"+except)
+				rolledBack := "stopped at " + b.Name + ": .*" + c.reason + ".*rolled back to " + regexp.QuoteMeta(f.version)
+				f.piccolo(master, fails(1, rolledBack), "upgrade "+dir+" --watch 3s --timeout 15s"+except)
 				f.run(f.version, master, sub)
 				f.states(ready, isReady, master, sub)
 				if installedFiles(b) != files {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -152,7 +153,7 @@ func (f *fleet) run(version string, boards ...*lab.Board) {
 			}
 			return err
 		})
-		f.piccolo(b, ok("piccolo "+version+" "), "version")
+		f.piccolo(b, ok("piccolo "+regexp.QuoteMeta(version)+" "), "version")
 	}
 }
 
@@ -203,7 +204,8 @@ func TestRollingUpgrade(t *testing.T) {
 	before, stop := f.running(f.Boards()...), f.load()
 
 	broken := f.put(master, script("v98.0.0", "exit 1"))
-	f.piccolo(master, fails(1, "stopped at board2: the new binary exited; the node rolled back to "+f.version), "upgrade "+broken+quickGate)
+	rolledBack := "stopped at board2: the new binary exited; the node rolled back to " + regexp.QuoteMeta(f.version)
+	f.piccolo(master, fails(1, rolledBack), "upgrade "+broken+quickGate)
 	f.run(f.version, master, sub)
 	f.shows(master, "alert ls", "the new binary exited.*UpgradeStopped")
 
