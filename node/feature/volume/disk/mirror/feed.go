@@ -38,27 +38,18 @@ type feed struct {
 	// direct means that the image is not usable yet, so writes go straight to it instead of through the log.
 	direct, inSync bool
 	// unsynced means that writes have arrived since the last drain.
-	unsynced bool
-	free     chan *chain.Frame
-	filled   chan filledFrame
-	appended chan struct{}
-	compares chan message
+	unsynced     bool
+	free, filled chan *chain.Frame
+	appended     chan struct{}
+	compares     chan message
 
-	// filling guards frame, which timer commits a second after the first write that no sync is due for.
+	// filling guards frame, which timer commits a second after its first write.
 	filling sync.Mutex
 	frame   *chain.Frame
 	timer   *time.Timer
 
 	// failure is the first error of the log or the image. Disk.mu guards it.
 	failure error
-}
-
-// filledFrame is a frame on its way to the log.
-type filledFrame struct {
-	*chain.Frame
-	// overflowed means that a write did not fit, and has begun the next frame. Every drain and the timer then find a
-	// frame to cut, whose sync covers this one too.
-	overflowed bool
 }
 
 // serve runs the session. It returns an error only if this node cannot keep the copy.
@@ -87,7 +78,7 @@ func (f *feed) serve() error {
 	}
 
 	f.free = make(chan *chain.Frame, 2)
-	f.filled = make(chan filledFrame, 2)
+	f.filled = make(chan *chain.Frame, 2)
 	f.appended = make(chan struct{}, maxUnapplied)
 	f.compares = make(chan message, 2)
 	f.frame = new(chain.Frame)
@@ -252,11 +243,11 @@ func (f *feed) write(m message) {
 	}
 	f.filling.Lock()
 	defer f.filling.Unlock()
+	if f.frame.Len()+len(m.data)/blockSize > chain.MaxBlocks {
+		f.commit()
+	}
 	if f.frame.Len() == 0 && f.inSync {
 		f.timer.Reset(f.d.second)
-	}
-	if f.frame.Len()+len(m.data)/blockSize > chain.MaxBlocks {
-		f.commit(filledFrame{Frame: f.frame, overflowed: true})
 	}
 	f.frame.Put(m.offset, m.data)
 	f.stamp(m.seq)
@@ -272,8 +263,8 @@ func (f *feed) stamp(seq uint64) {
 }
 
 // commit passes the frame on to appendFrames. The caller holds filling.
-func (f *feed) commit(frame filledFrame) {
-	f.filled <- frame
+func (f *feed) commit() {
+	f.filled <- f.frame
 	f.frame = <-f.free
 }
 
@@ -282,7 +273,7 @@ func (f *feed) cut() {
 	f.filling.Lock()
 	defer f.filling.Unlock()
 	if f.frame.Len() > 0 {
-		f.commit(filledFrame{Frame: f.frame})
+		f.commit()
 	}
 }
 
@@ -399,7 +390,7 @@ func (f *feed) finishCatchUp(seq uint64) {
 	if f.missed {
 		f.missed = !f.check(f.d.log.AddGap(f.completeUntil(), f.frame.Time))
 	}
-	f.commit(filledFrame{Frame: f.frame})
+	f.commit()
 	f.unsynced = true
 	f.filling.Unlock()
 	f.drain()
@@ -443,21 +434,20 @@ func (f *feed) appendFrames() {
 		if whole {
 			f.appended <- struct{}{}
 		}
-		// This comes last, because Go first runs the goroutine that it has woken last, and this one acknowledges.
-		f.free <- frame.Frame
+		f.free <- frame // last, because Go runs the goroutine first that it has woken last, and this one acknowledges
 	}
 }
 
 // appendFrame appends one frame, and reports whether the log now ends with a whole state. It syncs that state unless
-// the frame has overflowed.
-func (f *feed) appendFrame(frame filledFrame) bool {
+// another frame is waiting.
+func (f *feed) appendFrame(frame *chain.Frame) bool {
 	if !f.healthy() {
 		return false // after an error, no frame may follow the gap
 	}
-	if !f.check(f.d.log.Append(frame.Frame)) || !frame.Whole {
+	if !f.check(f.d.log.Append(frame)) || !frame.Whole {
 		return false
 	}
-	if frame.overflowed {
+	if len(f.filled) > 0 {
 		return true
 	}
 	return f.check(f.d.log.Sync())
