@@ -405,10 +405,9 @@ func (m *Master) reportChanged(id string, old, new *workload.Report) {
 type leaderTerm struct {
 	m    *Master
 	term store.Term
-	// seen maps alert IDs to the time each condition was first observed. Only watchTrouble uses these fields.
+	// seen maps alert IDs to the time each condition was first observed. Only watchTrouble uses seen and restarts.
 	seen     map[string]time.Time
 	restarts restartHistory
-	unplaced unplacedHistory
 }
 
 // lead runs the leader's loops until the term ends or the master stops.

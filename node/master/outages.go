@@ -1,7 +1,6 @@
 package master
 
 import (
-	"cmp"
 	"time"
 
 	"piccolo.io/piccolo/node/master/loop"
@@ -78,33 +77,6 @@ func lacksReadyInstance(app workload.AppStatus, s workload.ServiceStatus) bool {
 }
 
 func showHint(app string) string { return "run `piccolo app show " + app + "` for details" }
-
-// unplacedHistory holds the time since which each slot has had an instance without a node.
-type unplacedHistory map[string]time.Time
-
-// withoutRecent updates the history, and omits the instances that have lacked a node for too short a time to raise an
-// alert. Planned work causes those, as when a service is scaled while its volume moves or its node changes roles. It
-// also returns the time until the first of them counts (0 for none).
-func (h *unplacedHistory) withoutRecent(
-	instances []workload.InstanceStatus, activeAlerts map[string]workload.Alert, now time.Time,
-) (rest []workload.InstanceStatus, next time.Duration) {
-	seen := unplacedHistory{}
-	for _, i := range instances {
-		if i.Node == "" {
-			since := cmp.Or((*h)[i.SlotName()], now)
-			seen[i.SlotName()] = since
-			left := workload.TroublePatience - now.Sub(since)
-			_, active := activeAlerts[alertID(appDown, i.App)] // a new leader must not resolve it
-			if left > 0 && !active {
-				next = loop.Earlier(next, left)
-				continue
-			}
-		}
-		rest = append(rest, i)
-	}
-	*h = seen
-	return rest, next
-}
 
 // restartHistory finds instances that keep restarting although each run is long enough to reset
 // their Failures. It is keyed by node and instance.

@@ -124,30 +124,3 @@ func TestOutageAlertOutlastsItsNode(t *testing.T) {
 		}
 	}
 }
-
-func TestUnplacedInstanceRaisesAppDownOnlyAfterAMinute(t *testing.T) {
-	var history unplacedHistory
-	now := time.Now()
-	active := map[string]workload.Alert{"AppDown-shop": {ID: "AppDown-shop"}}
-	for _, step := range []struct {
-		name, node  string
-		after, next time.Duration
-		active      map[string]workload.Alert
-		alerts      int
-	}{
-		{name: "it has just appeared", next: time.Minute},
-		{name: "it gets a node", after: 50 * time.Second, node: "n-1"},
-		{name: "it waits again", after: time.Hour, next: time.Minute},
-		{name: "an earlier leader has raised the alert", active: active, alerts: 1},
-		{name: "it has waited for a minute", after: time.Minute, alerts: 1},
-	} {
-		now = now.Add(step.after)
-		i := workload.InstanceStatus{App: "shop", Service: "db", Node: step.node, State: workload.StatePending}
-		settled, next := history.withoutRecent([]workload.InstanceStatus{i}, step.active, now)
-		due, _ := troubles(nil, nil, settled, nil, step.active, now)
-		if len(due) != step.alerts || next != step.next {
-			t.Errorf("%s: got %d alerts and a check in %s, want %d and %s",
-				step.name, len(due), next, step.alerts, step.next)
-		}
-	}
-}

@@ -66,9 +66,7 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	apps, instances := m.apps.Overview()
 	restarts, loops, quiet := o.restarts.observe(instances, activeAlerts, time.Now())
 	o.restarts = restarts
-	settled, overdue := o.unplaced.withoutRecent(instances, activeAlerts, m.opts.Now())
-	due, next := troubles(m.nodes.Values(), apps, settled, loops, activeAlerts, m.opts.Now())
-	next = loop.Earlier(next, overdue)
+	due, next := troubles(m.nodes.Values(), apps, instances, loops, activeAlerts, m.opts.Now())
 	conditions := append(m.conditions(m.opts.Now()), outages(apps, instances, activeAlerts)...)
 	lasting, soon := o.dueAlerts(conditions, activeAlerts, time.Now())
 	due = slices.Concat(due, lasting, failedUpdates(apps))
