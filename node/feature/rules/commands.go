@@ -189,11 +189,6 @@ func RunToEnd(ctx context.Context, c op.Doer, ref Ref) (workload.RuleRun, error)
 	return run, err
 }
 
-// cannotResume reports whether a master before format 5 has refused a request for its ID.
-func cannotResume(err error) bool {
-	return err != nil && strings.HasPrefix(api.Classify(err).Message, `unknown parameter "id"`)
-}
-
 type setArguments struct {
 	App        string `arg:"app"`
 	Assignment string `arg:"assignment"`
