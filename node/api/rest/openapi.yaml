@@ -488,6 +488,8 @@ paths:
         - {in: path, name: app, required: true, schema: {type: string}}
         - {in: path, name: service, required: true, schema: {type: string}}
         - {in: path, name: name, required: true, schema: {type: string}}
+        - {description: '`id` is a random text of up to 64 bytes, with which the caller can resume the request after an interruption.', in: query, name: id, schema: {type: string}}
+        - {description: '`resume` is the time since the request with this `id` was first sent. If it is set, the response is the result of that request, and no job or command runs a second time.', in: query, name: resume, schema: {type: string}}
       responses:
         "200": {content: {application/json: {schema: {$ref: '#/components/schemas/RuleRun'}}}, description: OK}
         default: {$ref: '#/components/responses/Problem'}
@@ -537,6 +539,7 @@ paths:
         - {in: path, name: service, required: true, schema: {type: string}}
         - {description: '`slot` is a number or a node name. The default is the lowest running slot.', in: query, name: slot, schema: {type: string}}
         - {description: '`path` is absolute.', in: query, name: path, schema: {type: string}}
+        - {description: '`again` marks the repetition of an interrupted request. If the instance''s node is restarting, the request is then interrupted again, instead of selecting another instance or none.', in: query, name: again, schema: {type: boolean}}
         - {$ref: '#/components/parameters/Stale'}
       responses:
         "200": {content: {application/octet-stream: {schema: {format: binary, type: string}}}, description: OK}
@@ -763,6 +766,7 @@ paths:
       parameters:
         - {description: '`name` is APP/VOLUME, APP or "cluster".', in: query, name: name, schema: {type: string}}
         - {description: '`deleted` also deletes the backups of earlier volumes of the same name.', in: query, name: deleted, schema: {type: boolean}}
+        - {description: '`shared` extends `deleted` to the deleted disks that also had other volumes, which lose those backups too.', in: query, name: shared, schema: {type: boolean}}
       responses:
         "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Pruned'}}}, description: OK}
         default: {$ref: '#/components/responses/Problem'}
@@ -4012,6 +4016,7 @@ components:
       description: The outcome of Prune.
       properties:
         deleted: {description: '`deleted` counts the archives, or the parts of a continuous backup.', type: integer}
+        shared_with: {description: '`shared_with` lists the other volumes for whose sake the backups of a deleted disk were kept.', items: {type: string}, type: array}
       required: [deleted]
       type: object
     PublishedPort:
