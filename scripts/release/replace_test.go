@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -52,12 +53,14 @@ func TestInstallChangesAllOrNothing(t *testing.T) {
 		args  []string
 		says  string
 	}{
-		{map[string]string{"df": fullCard}, nil, "not enough space for " + root + "/usr/local/bin/piccolo: it needs 1 MB and 0 MB are free"},
+		{map[string]string{"df": fullCard}, nil, "not enough space for " + root + "/usr/local/bin/piccolo: it needs N MB and 0 MB are free"},
 		{map[string]string{"df": fullCard}, []string{next + ".tar.gz"}, "not enough space for " + os.TempDir()},
 		{map[string]string{"sync": `case $1 in */RELEASE.new) echo Input/output error >&2; exit 1; esac`}, nil, "RELEASE, and nothing was changed: Input/output error"},
 	} {
 		r := installer(next, root, withTools(t, test.tools), test.args...).run(t)
-		expect(t, "refusal", r.stderr, test.says)
+		// The size depends on the manual and on the file system.
+		refusal := regexp.MustCompile(`needs [1-9] MB`).ReplaceAllString(r.stderr, "needs N MB")
+		expect(t, "refusal", refusal, test.says)
 		if r.code != 1 || !maps.Equal(files(t, root), before) {
 			t.Errorf("exit code %d, and the files are changed: %t, after: %s", r.code, !maps.Equal(files(t, root), before), r.stderr)
 		}
