@@ -65,10 +65,19 @@ func TestJobs(t *testing.T) {
 		before := c.settled(3)
 		c.piccolo(b, fails(4, "already running"), "rule run chores/dump")
 		b.Exec("sh", "-c", "kill $(pgrep -f '^piccolo init')")
-		c.gone(b)
+		c.Eventually(soon, "only the waiting client is left", func() error {
+			processes := strings.TrimSpace(b.Do("pgrep", "-ax", "piccolo").Out)
+			if _, command, _ := strings.Cut(processes, " "); command != "piccolo rule run chores/dump" {
+				return fmt.Errorf("got processes %q", processes)
+			}
+			return nil
+		})
 		run(b)
 		c.shows(b, "rule ls", `chores/dump/run .* running`, `chores/display/enable .* on `)
 		c.deploy(fmt.Sprintf(chores, "2ms"), ok())
+		if b.Do("pgrep", "-f", "^piccolo rule run").Code != 0 {
+			c.t.Error("rule run has exited, want it to keep waiting for the job")
+		}
 		for name, was := range before {
 			if is := c.running(b)[name]; is != was {
 				c.t.Errorf("%s was %q and is %q", name, was, is)
