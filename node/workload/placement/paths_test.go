@@ -2,6 +2,7 @@ package placement_test
 
 import (
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
 
@@ -182,4 +183,24 @@ func TestUpdateStaysWithAnAnonymousVolume(t *testing.T) {
 		moves += fmt.Sprint(s.turn().Moves)
 	}
 	same(t, moves, strings.Contains(moves, "board1 is lost; it starts empty at /data"), true)
+}
+
+func TestSecondUpdateStaysWithAnAnonymousVolume(t *testing.T) {
+	s := three()
+	db := func(image string) workload.Service { return service("db", image, 1) }
+	web := service("web", "v1", 1, beside("db"), func(s *workload.Service) { s.Placement.Node = "board2" })
+	s.deployOn("n-1", app("shop", db("volume-1")))
+	s.deploy(app("shop", db("volume-1"), web))
+	s.turns(20)
+	lastReport := maps.Clone(s.boards["n-1"].Statuses)
+	s.deploy(app("shop", db("volume-2"), web))
+	s.turn()
+
+	// The next deploy arrives before the node has reported the new instance.
+	s.deploy(app("shop", db("volume-3"), web))
+	s.boards["n-1"].Statuses = lastReport
+	s.turns(20)
+	same(t, "web", s.on("shop", "web"), "1@board2")
+	same(t, "db", s.on("shop", "db"), "1@board1")
+	same(t, "rollout", state(s, "shop"), workload.RolloutDone)
 }
