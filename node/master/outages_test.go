@@ -52,7 +52,7 @@ func TestRestartLoopRaisesAnAlert(t *testing.T) {
 		due, _ := troubles(nil, nil, list, loops, standing, now)
 		standing = map[string]workload.Alert{}
 		for _, a := range due {
-			standing[a.ID] = a
+			standing[a.ID] = a.Alert
 		}
 		return next
 	}
@@ -121,6 +121,41 @@ func TestOutageAlertOutlastsItsNode(t *testing.T) {
 	for kind, want := range map[string]bool{appDown: false, nodeLost: true} {
 		if got := endsWithNode(workload.Alert{Kind: kind, Node: "n-3"}); got != want {
 			t.Errorf("%s ends with its node: got %t, want %t", kind, got, want)
+		}
+	}
+}
+
+func TestUnplacedInstanceRaisesAppDownAfterAMinute(t *testing.T) {
+	type instances = []workload.InstanceStatus
+	unplaced := workload.InstanceStatus{App: "shop", Service: "db", State: workload.StatePending}
+	stopped := workload.InstanceStatus{App: "shop", Service: "db", Node: "n-1", State: workload.StateStopped}
+	moved := workload.InstanceStatus{App: "shop", Service: "db", Node: "n-2", State: workload.StateHealthy}
+	crashing := workload.InstanceStatus{App: "shop", Node: "n-1", State: workload.StateBackOff, Failures: 7}
+	raised := map[string]workload.Alert{"AppDown-shop": {ID: "AppDown-shop"}}
+
+	var term leaderTerm
+	now := time.Now()
+	for _, step := range []struct {
+		name       string
+		after      time.Duration
+		instances  instances
+		active     map[string]workload.Alert
+		wantAlerts int
+		wantCheck  time.Duration
+	}{
+		{name: "its volume moves", instances: instances{unplaced, stopped}, wantCheck: time.Minute},
+		{name: "it has followed the volume", after: time.Second, instances: instances{moved}},
+		{name: "it waits again", after: time.Hour, instances: instances{unplaced}, wantCheck: time.Minute},
+		{name: "another instance keeps crashing", instances: instances{unplaced, crashing}, wantAlerts: 1},
+		{name: "an earlier leader has raised the alert", instances: instances{unplaced}, active: raised, wantAlerts: 1},
+		{name: "it has waited for a minute", after: time.Minute, instances: instances{unplaced}, wantAlerts: 1},
+	} {
+		now = now.Add(step.after)
+		conditions, _ := troubles(nil, nil, step.instances, nil, step.active, now)
+		due, check := term.dueAlerts(conditions, step.active, now)
+		if len(due) != step.wantAlerts || check != step.wantCheck {
+			t.Errorf("%s: got %d alerts and a check in %s, want %d and %s",
+				step.name, len(due), check, step.wantAlerts, step.wantCheck)
 		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -66,10 +65,10 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	apps, instances := m.apps.Overview()
 	restarts, loops, quiet := o.restarts.observe(instances, activeAlerts, time.Now())
 	o.restarts = restarts
-	due, next := troubles(m.nodes.Values(), apps, instances, loops, activeAlerts, m.opts.Now())
-	conditions := append(m.conditions(m.opts.Now()), outages(apps, instances, activeAlerts)...)
-	lasting, soon := o.dueAlerts(conditions, activeAlerts, time.Now())
-	due = slices.Concat(due, lasting, failedUpdates(apps))
+	conditions, next := troubles(m.nodes.Values(), apps, instances, loops, activeAlerts, m.opts.Now())
+	conditions = slices.Concat(conditions, m.conditions(m.opts.Now()), outages(apps, instances, activeAlerts))
+	due, soon := o.dueAlerts(conditions, activeAlerts, time.Now())
+	due = append(due, failedUpdates(apps)...)
 	next = loop.Earlier(loop.Earlier(troubleEvery, quiet), loop.Earlier(next, soon))
 	for host, why := range m.apps.Certs.Uncertified() {
 		hint := "point the hostname at the cluster and forward port 80 on your router to a node, or set acme_dns"
@@ -104,7 +103,7 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 // alertAgain is the delay before a failed alert write is retried.
 const alertAgain = 10 * time.Second
 
-// troubles returns the alerts for lost nodes and failing apps, and the time until another may be due (0 for none).
+// troubles returns the conditions of lost nodes and failing apps, and the time until another may hold (0 for none).
 // loops holds the restart loop alerts by app. The messages of activeAlerts are preserved.
 func troubles(
 	nodes []topology.Node,
@@ -112,7 +111,7 @@ func troubles(
 	instances []workload.InstanceStatus,
 	loops, activeAlerts map[string]workload.Alert,
 	now time.Time,
-) (due []workload.Alert, next time.Duration) {
+) (out []condition, next time.Duration) {
 	soon := func(since time.Time) {
 		next = loop.Earlier(next, since.Add(workload.TroublePatience).Sub(now))
 	}
@@ -126,7 +125,7 @@ func troubles(
 			soon(n.LostAt())
 			continue
 		}
-		due = append(due, workload.LostNodeAlert(n))
+		out = append(out, condition{Alert: workload.LostNodeAlert(n)})
 	}
 	outage := map[string]workload.ServiceStatus{}
 	for _, a := range apps {
@@ -134,10 +133,18 @@ func troubles(
 			outage[outageID(a.Name, s.Name)] = s
 		}
 	}
-	down := map[string]workload.Alert{}
-	maps.Copy(down, loops)
+	down := map[string]condition{}
+	for app, alert := range loops {
+		down[app] = condition{Alert: alert}
+	}
 	for _, i := range workload.Unwell(instances, now) {
-		_, alreadyDown := down[i.App]
+		// Unwell cannot know how long an instance has had no node, and every move of a volume passes through that state.
+		var delay time.Duration
+		if i.Node == "" {
+			delay = workload.TroublePatience
+		}
+		other, found := down[i.App]
+		alreadyDown := found && other.delay <= delay
 		_, appAlertActive := activeAlerts[alertID(appDown, i.App)]
 		_, outageReported := activeAlerts[outageID(i.App, i.Service)]
 		// An instance that cannot be placed while a node is lost is covered by that node's alert.
@@ -147,7 +154,7 @@ func troubles(
 		}
 		s := outage[outageID(i.App, i.Service)]
 		slot := strings.TrimPrefix(i.SlotName(), i.App+"/")
-		down[i.App] = workload.Alert{
+		alert := workload.Alert{
 			ID:           alertID(appDown, i.App),
 			Kind:         appDown,
 			App:          i.App,
@@ -156,6 +163,7 @@ func troubles(
 			MessageMarks: s.DownMarks,
 			Hint:         showHint(i.App),
 		}
+		down[i.App] = condition{Alert: alert, delay: delay}
 	}
 	for _, i := range instances {
 		id := alertID(appDown, i.App)
@@ -164,7 +172,7 @@ func troubles(
 		crashing := i.Failures > 0 && i.State != workload.StateStopped
 		switch {
 		case active && (crashing || down[i.App].ID != ""):
-			down[i.App] = a
+			down[i.App] = condition{Alert: a}
 		case i.State == workload.StateBackOff, i.State == workload.StateFailed, i.State == workload.StateUnhealthy:
 			soon(i.Since)
 		}
@@ -173,13 +181,13 @@ func troubles(
 		alert, active := activeAlerts[alertID(appDown, app.Name)]
 		unready := func(s workload.ServiceStatus) bool { return lacksReadyInstance(app, s) }
 		if active && slices.ContainsFunc(app.Services, unready) {
-			down[app.Name] = alert
+			down[app.Name] = condition{Alert: alert}
 		}
 	}
-	for _, a := range down {
-		due = append(due, a)
+	for _, c := range down {
+		out = append(out, c)
 	}
-	return due, next
+	return out, next
 }
 
 // failedUpdates returns an alert for each app whose update was rolled back or paused, and another if the rollback
