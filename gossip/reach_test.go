@@ -243,9 +243,9 @@ func TestProbeChecksAMasterWithoutJoining(t *testing.T) {
 	})
 }
 
-// TestOnLoopback uses real IPv4 and IPv6 sockets. It runs in real time, so it must not share the CPU with parallel
-// tests.
-func TestOnLoopback(t *testing.T) {
+// TestMembersJoinAndLeaveOverRealSockets uses real IPv4 and IPv6 sockets. It runs in real time, so it must not share
+// the CPU with parallel tests.
+func TestMembersJoinAndLeaveOverRealSockets(t *testing.T) {
 	for _, ip := range []string{"127.0.0.1", "::1"} {
 		t.Run(ip, func(t *testing.T) {
 			bind := netip.AddrPortFrom(netip.MustParseAddr(ip), 0)

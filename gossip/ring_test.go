@@ -21,7 +21,7 @@ func drawRing(t *rapid.T) ring {
 	return g
 }
 
-func TestRingProperties(t *testing.T) {
+func TestRingAssignsBoundedWatchersToEveryNode(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		g := drawRing(t)
 		for i, n := range g {
@@ -50,7 +50,7 @@ func TestRingProperties(t *testing.T) {
 }
 
 // Silent and unwatched nodes are known. A node is not suspected while it has a watcher that is neither.
-func TestUnwatchedProperties(t *testing.T) {
+func TestNodeIsUnwatchedOnlyWithoutLiveWatcher(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		g := drawRing(t)
 		silent := map[string]bool{}

@@ -17,7 +17,7 @@ type known struct {
 
 // Whatever memberlist says in whatever order, a follower that has read all events believes what the view does, except
 // that a death which this node's own stall may have made is not reported until it is released.
-func TestViewProperties(t *testing.T) {
+func TestFollowerAgreesWithViewAfterAnyEvents(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v := newView("me")
 		doubting := false
@@ -75,7 +75,7 @@ func TestViewProperties(t *testing.T) {
 
 // Views that differ are exchanged at once per second at most, the same pair of views again only after half a minute, and
 // equal ones never.
-func TestDifferenceProperties(t *testing.T) {
+func TestViewExchangesAreRateLimited(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var d difference
 		beats := rapid.SampledFrom([]time.Duration{0, spreading}).Draw(t, "beats")
@@ -98,7 +98,7 @@ func TestDifferenceProperties(t *testing.T) {
 }
 
 // The broken links are a sorted set of bounded size, and each change is reported to the caller.
-func TestLinksProperties(t *testing.T) {
+func TestBrokenLinksStaySortedAndBounded(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := links{wake: make(chan struct{}, 1)}
 		model := map[string]bool{}

@@ -241,7 +241,7 @@ func violation(from, to string) string {
 	return ""
 }
 
-func TestImportDirections(t *testing.T) {
+func TestImportsRespectLayers(t *testing.T) {
 	all := sources(t)
 	for _, s := range all {
 		if s.test {
@@ -274,7 +274,7 @@ func TestImportDirections(t *testing.T) {
 	}
 }
 
-func TestLibraryOwners(t *testing.T) {
+func TestLibrariesAreImportedOnlyByTheirOwners(t *testing.T) {
 	for _, s := range sources(t) {
 		if s.test || forTests(s.dir) {
 			continue
@@ -444,7 +444,7 @@ func fieldsOf(file *ast.File, structName string) (names []string) {
 	return names
 }
 
-func TestTopLevel(t *testing.T) {
+func TestRepositoryRootHasOnlyListedEntries(t *testing.T) {
 	entries, err := os.ReadDir("..")
 	if err != nil {
 		t.Fatal(err)
@@ -456,7 +456,7 @@ func TestTopLevel(t *testing.T) {
 	}
 }
 
-func TestNodeEntries(t *testing.T) {
+func TestNodeDirectoryStaysWithinEntryLimit(t *testing.T) {
 	entries, err := os.ReadDir(".")
 	if err != nil {
 		t.Fatal(err)
@@ -466,8 +466,8 @@ func TestNodeEntries(t *testing.T) {
 	}
 }
 
-// TestRulesCatch checks that the rules reject bad imports.
-func TestRulesCatch(t *testing.T) {
+// TestRulesRejectForbiddenImports checks that the rules reject bad imports.
+func TestRulesRejectForbiddenImports(t *testing.T) {
 	g := map[string]map[string]bool{"store": {"node/auth": true}, "node/auth": {"gossip": true}}
 	if chain := deps(g, "store")["gossip"]; chain != "store → node/auth → gossip" {
 		t.Errorf("deps misses an indirect import: %q", chain)

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestCgroupStats(t *testing.T) {
+func TestCgroupStatsReadsV1AndV2(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
 	for path, text := range map[string]string{

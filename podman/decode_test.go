@@ -96,7 +96,7 @@ func TestPodmanStatesAreDecoded(t *testing.T) {
 	}
 }
 
-func TestClassify(t *testing.T) {
+func TestClassifyDistinguishesOutagesFromOtherErrors(t *testing.T) {
 	dial := func(errno syscall.Errno) error {
 		return &net.OpError{Op: "dial", Net: "unix", Err: os.NewSyscallError("connect", errno)}
 	}
@@ -138,8 +138,8 @@ func TestMailboxNeverWaits(t *testing.T) {
 	}
 }
 
-// TestListening: a socket's file that is left behind is no listener.
-func TestListening(t *testing.T) {
+// A socket's file that is left behind is no listener.
+func TestStaleSocketIsNotListening(t *testing.T) {
 	dir := t.TempDir()
 	link := filepath.Join(t.TempDir(), "run")
 	ok(t, os.Symlink(dir, link))

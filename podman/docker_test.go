@@ -28,7 +28,7 @@ func TestLowPortsAreAllowedInOwnNamespace(t *testing.T) {
 	}
 }
 
-func TestTemporaryMounts(t *testing.T) {
+func TestTemporaryMountsGetDockerOptions(t *testing.T) {
 	for want, s := range map[string]Spec{
 		"/dev/shm size=67108864,mode=1777,noexec,notmpcopyup": {ReadOnly: true},
 		"/dev/shm size=4096,mode=1777,noexec,notmpcopyup":     {ReadOnly: true, ShmSize: 4096},
@@ -45,7 +45,7 @@ func TestTemporaryMounts(t *testing.T) {
 	}
 }
 
-func TestNameServerAnnotation(t *testing.T) {
+func TestNameServerOverridesUserAnnotation(t *testing.T) {
 	own := map[string]string{nameServerAnnotation: "192.0.2.1"}
 	for mode, want := range map[string]string{"": "10.0.0.1", NetworkHost: ""} {
 		g, err := Spec{Name: "a", Image: "b", NetworkMode: mode, NameServer: "10.0.0.1", Annotations: own, DNS: []string{DockerNameServer}}.generator()
@@ -58,7 +58,7 @@ func TestNameServerAnnotation(t *testing.T) {
 	}
 }
 
-func TestPodmanVariables(t *testing.T) {
+func TestOnlyVariablesAddedByPodmanAreRemoved(t *testing.T) {
 	if got := (Spec{}).podmanVariables([]string{"PATH=/bin"}); !slices.Equal(got, []string{"container", "TERM"}) {
 		t.Errorf("variables = %q, want container and TERM", got)
 	}
@@ -132,7 +132,7 @@ func TestHookChoosesTheAddressInTheServersSubnet(t *testing.T) {
 	}
 }
 
-func TestShutdownAnnotations(t *testing.T) {
+func TestShutdownAnnotationsCarryStopSignalAndTimeout(t *testing.T) {
 	const kill, timeout = "org.systemd.property.KillSignal", "org.systemd.property.TimeoutStopUSec"
 	for _, c := range []struct {
 		spec        Spec

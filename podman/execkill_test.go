@@ -15,7 +15,7 @@ import (
 )
 
 // A command whose caller has gone is killed, and no process that is not the container's.
-func TestExecKill(t *testing.T) {
+func TestExecKillSparesOtherContainers(t *testing.T) {
 	child := exec.Command("sleep", "60")
 	ok(t, child.Start())
 	ended := make(chan error, 1)
@@ -61,7 +61,7 @@ func TestExecKill(t *testing.T) {
 }
 
 // The processes of a container, and not the one that watches it.
-func TestInContainer(t *testing.T) {
+func TestInContainerExcludesConmonAndOtherContainers(t *testing.T) {
 	id, proc := strings.Repeat("0123456789abcdef", 4), t.TempDir()
 	ok(t, os.Mkdir(filepath.Join(proc, "7"), 0o700))
 	for text, want := range map[string]bool{

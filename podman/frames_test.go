@@ -14,7 +14,7 @@ func frameOf(stream byte, text string) []byte {
 	return append([]byte{stream, 0, 0, 0, byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}, text...)
 }
 
-func TestReadFrames(t *testing.T) {
+func TestReadFramesSplitsStreamsAndRejectsBadFrames(t *testing.T) {
 	var got strings.Builder
 	whole := append(append(frameOf(1, "one "), frameOf(2, "two ")...), frameOf(0, "three")...)
 	if err := readFrames(bytes.NewReader(whole), func(s Stream, r io.Reader) error {
@@ -60,7 +60,7 @@ func FuzzLogs(f *testing.F) {
 	})
 }
 
-func TestLinesOfPieces(t *testing.T) {
+func TestLogPiecesAreJoinedIntoBoundedLines(t *testing.T) {
 	const at = "2026-01-02T03:04:05.5+01:00 "
 	var stream []byte
 	for _, piece := range []string{"a", "b\n", strings.Repeat("x", MaxLogLine), "\n", strings.Repeat("y", 3*MaxLogLine) + "\n", "", "\n", "end"} {

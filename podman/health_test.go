@@ -136,7 +136,7 @@ func TestHealthcheckAfterASlowStart(t *testing.T) {
 	}
 }
 
-func TestFindRuntime(t *testing.T) {
+func TestFindRuntimeRequiresContainersOwnProcess(t *testing.T) {
 	c, dir := conmon(t)
 	if r, err := findRuntime("/proc", c); err != nil || r != (ociRuntime{filepath.Join(dir, "runtime"), dir, nil}) {
 		t.Errorf("findRuntime = %+v, %v, want the runtime and bundle in %s", r, err, dir)

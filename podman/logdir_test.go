@@ -104,7 +104,7 @@ func TestCrashLoopIsBounded(t *testing.T) {
 	}
 }
 
-func TestSweepLogs(t *testing.T) {
+func TestSweepDeletesOnlyOrphanedLogs(t *testing.T) {
 	d, c, _ := memoryLog(t, t.TempDir())
 	creating := podman.Spec{Name: "creating"}
 	ok(t, d.Assign(&creating))
@@ -133,7 +133,7 @@ func TestSweepLogs(t *testing.T) {
 	}
 }
 
-func TestAssignLogs(t *testing.T) {
+func TestAssignRespectsOwnDriverAndLogLimit(t *testing.T) {
 	d := podman.NewLogDir(t.TempDir())
 	defer d.Close()
 	own := podman.Spec{Name: "own", LogDriver: "journald"}

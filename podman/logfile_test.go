@@ -79,8 +79,8 @@ func record(second int, kind, text string) string {
 	return fmt.Sprintf("2026-03-01T12:00:%02d.123456789+01:00 stdout %s %s\n", second, kind, text)
 }
 
-// TestFollowWhileWritten: nothing is lost when the end of the file is met within a line, or the file is replaced.
-func TestFollowWhileWritten(t *testing.T) {
+// Nothing is lost when the end of the file is met within a line, or the file is replaced.
+func TestFollowLosesNoLinesWhileWritten(t *testing.T) {
 	c := startConmon(t, "k8s-file")
 	half := record(2, "P", strings.Repeat("x", 9000))
 	c.write(record(1, "F", "one") + half[:5000])
@@ -126,8 +126,8 @@ func TestHugeTailMeansAll(t *testing.T) {
 	}
 }
 
-// TestFollowTail: the last lines are found in a file that is longer than what is searched at once.
-func TestFollowTail(t *testing.T) {
+// The last lines are found in a file that is longer than what is searched at once.
+func TestFollowFindsTailOfLongFile(t *testing.T) {
 	c := startConmon(t, "json-file")
 	for i := range 60 {
 		c.write(record(i, "P", strings.Repeat("x", 8000)) + record(i, "F", fmt.Sprint(i)))

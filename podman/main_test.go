@@ -10,7 +10,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestContractFake(t *testing.T) {
+func TestFakeMeetsContract(t *testing.T) {
 	for _, version := range []string{"4.3.1", "5.4.2"} {
 		t.Run(version, func(t *testing.T) {
 			t.Parallel()

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestNetworkDirs: Podman's configuration may name another directory.
-func TestNetworkDirs(t *testing.T) {
+// Podman's configuration may name another directory.
+func TestNetworkDirsIncludeConfiguredDirectory(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
 	drop := filepath.Join(root, "etc/containers/containers.conf.d")

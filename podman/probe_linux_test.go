@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-func TestProbes(t *testing.T) {
+func TestProbesRecordReadinessButNotHealth(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/moved":
@@ -47,7 +47,7 @@ func TestProbes(t *testing.T) {
 	check("TCP", "", time.Minute, false)
 }
 
-func TestProbeTarget(t *testing.T) {
+func TestProbeReachesOnlyContainerAddress(t *testing.T) {
 	hosts := make(chan string, 10)
 	record := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { hosts <- r.Host })
 	plain, secure := httptest.NewServer(record), httptest.NewTLSServer(record)
@@ -95,7 +95,7 @@ func TestConmonIsNotInAContainer(t *testing.T) {
 	}
 }
 
-func TestPreferBridged(t *testing.T) {
+func TestProbePrefersBridgedAddress(t *testing.T) {
 	const routes = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\n" +
 		"eth0\t0000000A\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0\npodman1\t0000590A\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0\n"
 	all := []netip.Addr{netip.MustParseAddr("10.0.0.9"), netip.MustParseAddr("10.89.0.2")}

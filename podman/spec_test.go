@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-func TestSignal(t *testing.T) {
+func TestSignalParsesNamesAndNumbers(t *testing.T) {
 	for text, want := range map[string]syscall.Signal{
 		"SIGTERM": 15, "term": 15, "SigInt": 2, "9": 9, "SIGRTMIN": 34, "RTMIN+3": 37, "SIGRTMAX-1": 63, "SIGRTMAX": 64, "64": 64,
 	} {
@@ -26,7 +26,7 @@ func TestSignal(t *testing.T) {
 	}
 }
 
-func TestSizeOf(t *testing.T) {
+func TestSizeOfParsesPositiveSizesWithUnits(t *testing.T) {
 	for text, want := range map[string]int64{"512": 512, "10k": 10 << 10, "10M": 10 << 20, "1.5g": 3 << 29, "10mb": 10 << 20, "1GiB": 1 << 30, "7b": 7} {
 		if got, ok := sizeOf(text); !ok || got != want {
 			t.Errorf("%s is %d, %t, want %d", text, got, ok, want)
@@ -138,7 +138,7 @@ func TestUnlimitedPIDsAreExplicit(t *testing.T) {
 	}
 }
 
-func TestExposedAndSecurity(t *testing.T) {
+func TestExposedPortsAndSecurityOptionsAreParsed(t *testing.T) {
 	ports, err := exposed([]string{"80", "80/udp", "3000-3001/tcp"})
 	if err != nil || !reflect.DeepEqual(ports, map[uint16]string{80: "tcp,udp", 3000: "tcp", 3001: "tcp"}) {
 		t.Errorf("exposed are %v, %v", ports, err)
@@ -215,7 +215,7 @@ func TestRejectionsAreClassifiedByText(t *testing.T) {
 	}
 }
 
-func TestPlatforms(t *testing.T) {
+func TestPlatformsParseAndRunOnlyCompatibleImages(t *testing.T) {
 	v6, v7 := Platform{"linux", "arm", "v6"}, Platform{"linux", "arm", "v7"}
 	if !v7.Runs(v6) || v6.Runs(v7) || !v6.Runs(Platform{"linux", "arm", ""}) || !v6.Runs(Platform{}) || v6.Runs(Platform{"linux", "arm64", ""}) ||
 		v7.Runs(Platform{"windows", "arm", "v7"}) {

@@ -275,7 +275,7 @@ func TestCanceledRunReturnsAtOnce(t *testing.T) {
 	}
 }
 
-func TestTimeWrites(t *testing.T) {
+func TestTimeWritesStopsOnCancelAndLeavesNoFiles(t *testing.T) {
 	dir := t.TempDir()
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -293,7 +293,7 @@ func TestTimeWrites(t *testing.T) {
 	}
 }
 
-func TestArchitecture(t *testing.T) {
+func TestArchitectureCheckRecommendsMatchingBuild(t *testing.T) {
 	const e, w, fine = SeverityError, SeverityWarning, SeverityOK
 	for _, tt := range []struct {
 		goarch, goarm string

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestEnableMemoryCgroup(t *testing.T) {
+func TestEnableMemoryCgroupPreservesOtherArguments(t *testing.T) {
 	const on = " cgroup_enable=memory cgroup_memory=1"
 	tests := map[string]struct{ text, want string }{
 		"plain":              {"console=tty1 rootwait\n", "console=tty1 rootwait" + on + "\n"},
@@ -88,7 +88,7 @@ func FuzzEnableMemoryCgroup(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) { checkEdit(t, text) })
 }
 
-func TestMemoryDisabled(t *testing.T) {
+func TestLastMemoryCgroupKernelArgumentWins(t *testing.T) {
 	for text, want := range map[string]bool{
 		"":                            false,
 		"quiet":                       false,
@@ -131,7 +131,7 @@ func FuzzKernelText(f *testing.F) {
 	})
 }
 
-func TestParsers(t *testing.T) {
+func TestParsersFindPodmanVersionAndKernelModule(t *testing.T) {
 	for text, want := range map[string]int{"4.3.1": 4, "5.8.6-dev": 5, "v4.9.4-rhel": 4, "10.0": 10, "": 0, "4": 0, "-4.1": 0, "x.y": 0} {
 		if major, err := podmanMajor(text); major != want || (err == nil) != (want > 0) {
 			t.Errorf("podmanMajor(%q) = %d, %v, want %d (0 means an error)", text, major, err, want)

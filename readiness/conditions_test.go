@@ -27,10 +27,9 @@ func TestBandZonesAreMonotonic(t *testing.T) {
 	})
 }
 
-// TestConditionsModel drives the memory check's own report through Conditions
-// and compares with the plain definition of hysteresis. A figure that stays
-// between the limits never changes anything.
-func TestConditionsModel(t *testing.T) {
+// TestDiskPressureChangesOnlyAtItsThresholds drives the memory check's own report through Conditions and compares with
+// the plain definition of hysteresis. A figure that stays between the limits never changes anything.
+func TestDiskPressureChangesOnlyAtItsThresholds(t *testing.T) {
 	var s spec
 	for _, row := range table() {
 		if row.name == "data_disk" {
@@ -56,7 +55,7 @@ func TestConditionsModel(t *testing.T) {
 	})
 }
 
-func TestConditions(t *testing.T) {
+func TestConditionsChangeOnlyWithTheirChecks(t *testing.T) {
 	const disk, broken, down, away = topology.ReasonDiskPressure, topology.ReasonReadinessFailed, topology.ReasonPodmanDown, topology.ReasonUnreachable
 	tests := map[string]struct {
 		standing topology.Reasons
@@ -104,7 +103,7 @@ func TestEveryTableRowIsComplete(t *testing.T) {
 	}
 }
 
-func TestReport(t *testing.T) {
+func TestReportSummarizesMergesAndEncodesResults(t *testing.T) {
 	r := Report{Gate: GateJoin, Results: []Result{
 		{Check: "a", Severity: SeverityOK, Found: "fine"},
 		{Check: "b", Severity: SeverityError, Found: "broken", Mend: "repair it", Fix: FixMemoryCgroup, RebootNeeded: true},

@@ -105,8 +105,8 @@ func TestMetricsRaiseAndHoldReasons(t *testing.T) {
 	}
 }
 
-// TestMachineSystem runs what the recorder of the other tests leaves out.
-func TestMachineSystem(t *testing.T) {
+// TestFailedCommandReturnsBothOutputStreams runs what the recorder of the other tests leaves out.
+func TestFailedCommandReturnsBothOutputStreams(t *testing.T) {
 	if out, err := (machineSystem{}).Run(t.Context(), "sh", "-c", "echo out; echo err >&2; exit 3"); err == nil || !strings.Contains(out, "out\nerr") {
 		t.Errorf("Run = %q, %v, want both output streams and an error", out, err)
 	}

@@ -98,7 +98,7 @@ func TestFixAppliesRemediesOnce(t *testing.T) {
 	}
 }
 
-func TestFixFails(t *testing.T) {
+func TestFailedFixReportsCauseAndChangesNothing(t *testing.T) {
 	r := &recorder{fails: errors.New("exit status 1"), readOnly: true}
 	c := sickPi(t, r)
 	cmdline := c.path("/boot/firmware/cmdline.txt")
@@ -158,7 +158,7 @@ func TestFixKeepsItsHands(t *testing.T) {
 	}
 }
 
-func TestFixDataDir(t *testing.T) {
+func TestFixRestrictsDataDirOnce(t *testing.T) {
 	c := boardChecker(t, "pi-zero-2", func(o *Options, _ *probe) { os.Chmod(o.DataDir, 0o755) })
 	for _, want := range []Outcome{OutcomeApplied, OutcomeUnchanged} {
 		got := c.Fix(t.Context(), Report{Results: []Result{{Check: "data_directory", Fix: FixRestrictDataDir}}})
@@ -168,7 +168,7 @@ func TestFixDataDir(t *testing.T) {
 	}
 }
 
-func TestFixJSON(t *testing.T) {
+func TestFixResultKeepsItsJSONFields(t *testing.T) {
 	text, err := json.Marshal([]FixResult{{Check: "memory_cgroup", Fix: FixMemoryCgroup, Outcome: OutcomeApplied, Detail: "d", RebootNeeded: true}})
 	const want = `[{"check":"memory_cgroup","fix":"enable_memory_cgroup","outcome":"applied","detail":"d","reboot_needed":true}]`
 	if err != nil || string(text) != want {

@@ -10,10 +10,9 @@ import (
 	"time"
 )
 
-// TestThisMachine runs every gate against the machine the test runs on, with
-// nothing replaced. It can't know what is wrong here, so it asserts only what
-// is true of any Linux machine that runs Go's tests.
-func TestThisMachine(t *testing.T) {
+// TestEveryGateRunsOnThisMachine runs every gate against the machine the test runs on, with nothing replaced. It can't
+// know what is wrong here, so it asserts only what is true of any Linux machine that runs Go's tests.
+func TestEveryGateRunsOnThisMachine(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

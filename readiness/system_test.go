@@ -29,7 +29,7 @@ func withFiles(t *testing.T, files ...string) func(*Options, *probe) {
 
 var onWiFi = []string{"sys/class/net/wlan0/phy80211", "", "sys/class/net/wlan0/operstate", "up\n", "usr/sbin/iw", ""}
 
-func TestSystemChecks(t *testing.T) {
+func TestSystemChecksReportProblemAndRemedy(t *testing.T) {
 	const e, w, fine = SeverityError, SeverityWarning, SeverityOK
 	const overlay = "overlayroot / overlay rw,lowerdir=/media/root-ro,upperdir=/media/root-rw/overlay,workdir=/media/root-rw/work 0 0\n"
 	for _, tt := range []one{
@@ -52,7 +52,7 @@ func TestSystemChecks(t *testing.T) {
 	}
 }
 
-func TestSystemFixes(t *testing.T) {
+func TestSystemFixesConfigureWiFiAndStartDBus(t *testing.T) {
 	const off = "/usr/sbin/iw dev wlan0 set power_save off"
 	for _, c := range []struct {
 		files            []string

@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-func TestCompress(t *testing.T) {
+func TestOnlyLargeValuesAreCompressed(t *testing.T) {
 	t.Parallel()
 	type note struct{ Title, Text string }
 	notes := store.NewCollection[note](storetest.New(t), "notes", "note")

@@ -71,11 +71,10 @@ type damage struct {
 	cuts bool
 }
 
-// TestRandomDamage: etcd ends the process over much of what can be wrong on disk,
-// and over some of it goes on without what was acknowledged. Here it must be an
-// error that leaves all as it was, or everything must be there. Each try has a
+// Etcd ends the process over much of what can be wrong on disk, and over some of it goes on without what was
+// acknowledged. Here it must be an error that leaves all as it was, or everything must be there. Each try has a
 // process of its own.
-func TestRandomDamage(t *testing.T) {
+func TestRandomDamageIsDetectedOrHarmless(t *testing.T) {
 	runtest.Slow(t)
 	var origins []origin
 	for _, killed := range []bool{true, false} {

@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-func TestLeaseExpires(t *testing.T) {
+func TestExpiredLeaseDeletesOnlyItsKeys(t *testing.T) {
 	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)

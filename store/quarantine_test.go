@@ -52,7 +52,7 @@ func TestNotWhileInUse(t *testing.T) {
 	}
 }
 
-func TestFindRemedy(t *testing.T) {
+func TestFindRemedyPrefersDatabaseOverSnapshot(t *testing.T) {
 	t.Parallel()
 	l := loseCluster(t)
 	snapshotDir := filepath.Join(t.TempDir(), "snapshots")

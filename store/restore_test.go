@@ -174,7 +174,7 @@ func TestEachRestoreRaisesTheRevision(t *testing.T) {
 	}
 }
 
-func TestRestoreRefuses(t *testing.T) {
+func TestRestoreRefusesMissingOrDamagedSource(t *testing.T) {
 	t.Parallel()
 	l := loseCluster(t)
 	opts := l.opts

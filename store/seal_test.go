@@ -149,8 +149,9 @@ func TestEnvelopeChecksVersionAndKind(t *testing.T) {
 	}
 }
 
-// TestEnvelopeForms checks that a written envelope is what package json produces, and that other forms are still read.
-func TestEnvelopeForms(t *testing.T) {
+// TestEnvelopeIsWrittenAndReadAsStandardJSON checks that a written envelope is what package json produces, and that
+// other forms are still read.
+func TestEnvelopeIsWrittenAndReadAsStandardJSON(t *testing.T) {
 	const key, value = "/piccolo/x/y", `<"}`
 	s, _ := testSealer(t)
 	data, _ := encodeData(value)

@@ -181,7 +181,7 @@ func (ca *testCA) runBeside(t *testing.T, name, peer string) {
 
 // A member sends nothing to a sub that listens at a master's address, and presents its renewed certificate on the
 // next connection.
-func TestPeerTLSDialling(t *testing.T) {
+func TestPeerDialsOnlyMastersWithCurrentCertificate(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t)
 	first := ca.issue(t, "n-test", peerName)

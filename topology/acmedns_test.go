@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestACMEDNS(t *testing.T) {
+func TestACMEDNSPicksLongestZoneAndRejectsBadSettings(t *testing.T) {
 	d := ACMEDNS{Zones: "lan.example.org., Example.org"}
 	for host, want := range map[string]string{"example.org": "example.org", "a.lan.example.org": "lan.example.org", "myexample.org": ""} {
 		if got := d.ZoneOf(host); got != want {

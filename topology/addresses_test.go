@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestAddresses(t *testing.T) {
+func TestNetworkRangeHasFixedAddressLayout(t *testing.T) {
 	r, err := topology.ParseNetworkRange("10.210.0.0/16")
 	if err != nil {
 		t.Fatal(err)
@@ -33,8 +33,8 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// TestAddressesDiffer: no two containers have one address, and each lies in its network.
-func TestAddressesDiffer(t *testing.T) {
+// No two containers have one address, and each lies in its network.
+func TestContainerAddressesAreUnique(t *testing.T) {
 	r := topology.NetworkRanges()[0]
 	mask := topology.AppNetworkMask().As4()
 	pieces, seen := map[[4]byte]int{}, map[netip.Addr]bool{}
@@ -89,7 +89,7 @@ func TestOverflowAddressesAreUnique(t *testing.T) {
 	}
 }
 
-func TestNetworkRange(t *testing.T) {
+func TestNetworkRangeMustBePrivateAndUnused(t *testing.T) {
 	for text, want := range map[string]string{
 		"10.9.0.0/16": "", "172.20.0.0/16": "", "192.168.0.0/16": "",
 		"10.9.0.0": "must be a range", "10.9.0.0/24": "/16", "10.9.1.0/16": "/16", "8.8.0.0/16": "not private", "fd00::/16": "IPv4",

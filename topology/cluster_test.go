@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestConfigValidate(t *testing.T) {
+func TestConfigRejectsInvalidSettings(t *testing.T) {
 	if err := DefaultConfig().Validate(); err != nil {
 		t.Errorf("the default is not valid: %v", err)
 	}
@@ -50,7 +50,7 @@ func TestConfigValidate(t *testing.T) {
 	}
 }
 
-func TestClusterValidate(t *testing.T) {
+func TestClusterRejectsInvalidNameTypeOrConfig(t *testing.T) {
 	good := ClusterTopology{ID: "c-1", Name: "home", Config: DefaultConfig()}
 	for _, good.Type = range ClusterTypes() {
 		if err := good.Validate(); err != nil {
@@ -73,8 +73,8 @@ func TestClusterValidate(t *testing.T) {
 	}
 }
 
-// TestDurationJSON: every duration survives the way through JSON.
-func TestDurationJSON(t *testing.T) {
+// Every duration survives the way through JSON.
+func TestDurationSurvivesJSONRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		d := Duration(rapid.Int64().Draw(t, "d"))
 		b, err := json.Marshal(d)
@@ -119,7 +119,7 @@ func TestCloneSharesNothing(t *testing.T) {
 	}
 }
 
-func TestRoleValid(t *testing.T) {
+func TestOnlyMasterAndSubAreValidRoles(t *testing.T) {
 	for r, want := range map[Role]bool{RoleMaster: true, RoleSub: true, "": false, "Master": false, "boss": false} {
 		if r.Valid() != want {
 			t.Errorf("Role(%q).Valid() = %v, want %v", r, r.Valid(), want)

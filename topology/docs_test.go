@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// TestDocumentation: the diagram of docs/dev/node-states.md is the table's, and it has every time;
-// docs/troubleshooting.md has every state and reason.
-func TestDocumentation(t *testing.T) {
+// The diagram of docs/dev/node-states.md is the table's, and it has every time; docs/troubleshooting.md has every
+// state and reason.
+func TestDocsListEveryStateAndReason(t *testing.T) {
 	read := func(page string) string {
 		b, err := os.ReadFile("../docs/" + page)
 		if err != nil {

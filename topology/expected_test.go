@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestNormalizeExpected(t *testing.T) {
+func TestExpectedNodeNeedsOneValidSerialOrMAC(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ serial, mac, want string }{
 		{" 100000003D1D1C2A\r\n", "", "100000003d1d1c2a"},
@@ -29,7 +29,7 @@ func TestNormalizeExpected(t *testing.T) {
 	}
 }
 
-func TestFindExpected(t *testing.T) {
+func TestFindExpectedPrefersSerialOverMAC(t *testing.T) {
 	t.Parallel()
 	list := []ExpectedNode{{MAC: "dc:a6:32:01:02:03"}, {Serial: "100000003d1d1c2a"}, {Serial: "abcdef01"}, {Serial: "77aa"}}
 	for _, c := range []struct {

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestOutdatedHint: a board that is lost can only be removed.
-func TestOutdatedHint(t *testing.T) {
+// A board that is lost can only be removed.
+func TestOutdatedHintSuggestsUpgradeOrRemoval(t *testing.T) {
 	t.Parallel()
 	shed := Node{Name: "shed", Status: StatusReady}
 	attic := Node{Name: "attic", Status: StatusNotReady, Reasons: Reasons{ReasonUnreachable}}

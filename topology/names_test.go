@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestValidateName(t *testing.T) {
+func TestValidateNameAcceptsOnlyLowercaseDNSLabels(t *testing.T) {
 	for _, good := range []string{"a", "7", "node-1", "raspberrypi", strings.Repeat("x", MaxNameLength), "a--b"} {
 		if err := ValidateName(good); err != nil {
 			t.Errorf("ValidateName(%q) = %v, want nil", good, err)
@@ -28,7 +28,7 @@ func TestValidateName(t *testing.T) {
 	}
 }
 
-func TestNameFrom(t *testing.T) {
+func TestNameFromReturnsFirstLabelInLowercase(t *testing.T) {
 	for host, want := range map[string]string{
 		"board": "board", "Board.Local.": "board", "pi4.example.com": "pi4", "": "", ".x": "", "RPI": "rpi",
 	} {
@@ -38,7 +38,7 @@ func TestNameFrom(t *testing.T) {
 	}
 }
 
-func TestValidateLabel(t *testing.T) {
+func TestValidateLabelRejectsMalformedKeysAndValues(t *testing.T) {
 	long := strings.Repeat("k", MaxLabelLength)
 	for _, l := range [][2]string{
 		{"a", ""}, {"zone", "kitchen"}, {"example.com/role", "door.1_x"}, {long, long}, {"A.b_C-d", "Z9"},
@@ -59,7 +59,7 @@ func TestValidateLabel(t *testing.T) {
 	}
 }
 
-func TestValidateLabels(t *testing.T) {
+func TestValidateLabelsLimitsCountAndNamesBadLabel(t *testing.T) {
 	many := map[string]string{}
 	for i := range MaxLabels {
 		many["k"+strings.Repeat("x", i)] = ""
@@ -102,8 +102,8 @@ func FuzzValidate(f *testing.F) {
 	})
 }
 
-// TestGeneratedNames: what the pattern says is what is accepted.
-func TestGeneratedNames(t *testing.T) {
+// What the pattern says is what is accepted.
+func TestEveryNameMatchingThePatternIsValid(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		name := rapid.StringMatching(`[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?`).Draw(t, "name")
 		if err := ValidateName(name); err != nil {

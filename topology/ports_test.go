@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestPortList(t *testing.T) {
+func TestPortListAcceptsOnlyPortsAndRanges(t *testing.T) {
 	ports := []int{0, 80, 443, 8000, 8010, 8011}
 	for list, want := range map[PortList][]int{"": ports, "none": {}, "443": {443}, "80,8000-8010": {80, 8000, 8010}} {
 		got := slices.DeleteFunc(slices.Clone(ports), func(p int) bool { return !list.Has(p) })

@@ -38,7 +38,7 @@ func TestReasonsAreASet(t *testing.T) {
 	})
 }
 
-func TestParseReason(t *testing.T) {
+func TestParseReasonAcceptsOnlyExactNames(t *testing.T) {
 	for _, r := range AllReasons() {
 		if got, err := ParseReason(string(r)); err != nil || got != r {
 			t.Errorf("ParseReason(%s) = %q, %v; want the same reason", r, got, err)

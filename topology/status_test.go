@@ -43,7 +43,7 @@ var law = map[NodeStatus]map[Signal][2]NodeStatus{
 	StatusTerminating: {SignalReleased: {StatusNone, StatusNone}},
 }
 
-func TestEveryTransition(t *testing.T) {
+func TestOnlyListedTransitionsAreAllowed(t *testing.T) {
 	at := time.Date(2026, 5, 1, 0, 0, 0, 0, time.UTC)
 	for _, from := range append(Statuses(), StatusNone) {
 		for _, signal := range signals {

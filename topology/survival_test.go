@@ -7,7 +7,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestVoters(t *testing.T) {
+func TestNumberOfVotersIsOdd(t *testing.T) {
 	for masters, want := range []int{0, 1, 1, 3, 3, 5, 5, 7} {
 		if got := topology.Voters(masters); got != want {
 			t.Errorf("of %d masters %d vote, not %d", masters, got, want)
@@ -15,7 +15,7 @@ func TestVoters(t *testing.T) {
 	}
 }
 
-func TestSurvival(t *testing.T) {
+func TestSurvivalDescribesTolerableMasterLosses(t *testing.T) {
 	for _, c := range []struct {
 		// masters by what they are: v voter, s standby, j joining, a capital
 		// letter where it is lost, ? where its membership is unknown, ! where it is lost too.

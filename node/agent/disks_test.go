@@ -70,7 +70,7 @@ func TestBrokenSensorIsIgnored(t *testing.T) {
 	}
 }
 
-func TestProgramMemory(t *testing.T) {
+func TestProgramMemoryCountsSharedPagesOnce(t *testing.T) {
 	proc := t.TempDir()
 	for pid, p := range map[string][2]string{
 		"10": {"piccolo", "VmRSS:\t 30 kB\nRssAnon:\t 20 kB\nRssFile:\t 10 kB\nRssShmem:\t 0 kB\n"},

@@ -106,8 +106,8 @@ func TestAllowsCoversEveryModeAndOperation(t *testing.T) {
 	}
 }
 
-// TestModesDocumentation holds docs/dev/offline.md to the tables.
-func TestModesDocumentation(t *testing.T) {
+// TestOfflinePageMatchesModeTables holds docs/dev/offline.md to the tables.
+func TestOfflinePageMatchesModeTables(t *testing.T) {
 	t.Parallel()
 	b, err := os.ReadFile("../../docs/dev/offline.md")
 	runtest.OK(t, err)

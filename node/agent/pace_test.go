@@ -68,7 +68,7 @@ func (n *pacedNode) set(i int, s workload.InstanceState) bool {
 	return n.change(func() { n.now.Instances[i].State = s })
 }
 
-func TestReportBudget(t *testing.T) {
+func TestProgressReportsStayWithinBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const starts = 30
 		n, began := newPacedNode(t, starts), time.Now()

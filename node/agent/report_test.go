@@ -16,9 +16,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestReportsCoalesce: while a report is on its way, everything that changes
-// is one report more, and that is the newest.
-func TestReportsCoalesce(t *testing.T) {
+// While a report is on its way, everything that changes is one report more, and that is the newest.
+func TestChangesCoalesceWhileReportIsInFlight(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	b.online()

@@ -60,7 +60,7 @@ func TestAdvertisedAddressIsReported(t *testing.T) {
 	})
 }
 
-func TestOfflineAndBack(t *testing.T) {
+func TestOfflineAgentRetriesUntilMasterReturns(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	b.master.down = errRefusedDial

@@ -205,8 +205,8 @@ func TestRoundTenthsKeepsOneDecimal(t *testing.T) {
 	}
 }
 
-// TestAnswerIsOver once a master has let the node in: its loss is no more than that.
-func TestAnswerIsOver(t *testing.T) {
+// Once a master has admitted the node, a later disconnection is reported with its own cause.
+func TestRefusalIsForgottenOnceOnline(t *testing.T) {
 	t.Parallel()
 	log := &logbook{}
 	b := newBoard(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(log, nil)) })

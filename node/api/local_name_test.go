@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 )
 
-func TestLocalNameHint(t *testing.T) {
+func TestOnlyLocalNamesGetMDNSHint(t *testing.T) {
 	for name, want := range map[string]bool{"nas.local": true, "nas.example": false} {
 		e := api.Classify(api.Invalidf("cannot get the server's host key: %w", &net.DNSError{Name: name}))
 		if strings.Contains(e.Hint, "mDNS") != want || e.Kind != api.KindInvalid {

@@ -32,8 +32,8 @@ func TestHealthCheckOutputIsHiddenFromViewers(t *testing.T) {
 	}
 }
 
-// TestRolloutEvents uses the messages that a test of node/master/apps expects from the masters.
-func TestRolloutEvents(t *testing.T) {
+// TestRolloutEventsAreFilteredByRoleAndApp uses the messages that a test of node/master/apps expects from the masters.
+func TestRolloutEventsAreFilteredByRoleAndApp(t *testing.T) {
 	for role, want := range map[auth.Role]string{auth.RoleViewer: "[true false false false]", auth.RoleOperator: "[true true false false]"} {
 		p := auth.Holder("ci", auth.Rights{Role: role, Apps: []string{"shop"}})
 		var seen []bool

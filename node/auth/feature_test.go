@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestDeclaredActions(t *testing.T) {
+func TestDeclaredActionRequiresItsMinimumRole(t *testing.T) {
 	user := func(role auth.Role, apps ...string) auth.Principal {
 		return auth.Holder("u", auth.Rights{Role: role, Apps: apps})
 	}

@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestJoinRecordCheck(t *testing.T) {
+func TestJoinRecordRejectsWrongOrExpiredToken(t *testing.T) {
 	tok, rec := joinToken(t)
 	other, _ := joinToken(t)
 	api, _ := apiToken(t)
@@ -50,7 +50,7 @@ func TestJoinRecordCheck(t *testing.T) {
 	}
 }
 
-func TestAPIRecordCheck(t *testing.T) {
+func TestAPIRecordRejectsWrongOrExpiredToken(t *testing.T) {
 	tok, rec := apiToken(t)
 	p, err := rec.Check(tok, testNow.AddDate(50, 0, 0))
 	if err != nil || p != Admin("admin") {

@@ -146,7 +146,7 @@ func TestAnyMutationIsRefused(t *testing.T) {
 	})
 }
 
-func TestTokensDiffer(t *testing.T) {
+func TestJoinTokensAreUnique(t *testing.T) {
 	seen := map[string]bool{}
 	for range 100 {
 		tok, rec := joinToken(t)

@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-func TestFailedRevisions(t *testing.T) {
+func TestDiffAndRollbackSkipFailedRevisions(t *testing.T) {
 	t.Parallel()
 	b, c := benchWith(t, func(*feature.Host) {})
 	c.Main.Run().Report(func(p workload.Plan, r *workload.Report) {

@@ -14,7 +14,7 @@ import (
 )
 
 // Invalid input leaves the card unchanged, and --token-file needs no master.
-func TestCardWithoutCluster(t *testing.T) {
+func TestCardNeedsClusterOrTokenFile(t *testing.T) {
 	boot, dist, key := t.TempDir(), t.TempDir(), releasetest.NewKey(t)
 	if err := os.CopyFS(boot, os.DirFS("../feature/install/card/testdata/trixie")); err != nil {
 		t.Fatal(err)

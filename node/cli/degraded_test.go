@@ -37,14 +37,14 @@ func TestDegradedNodeIsShown(t *testing.T) {
 }
 
 // The hint for an unreachable registry must not blame the Compose file.
-func TestUnreachableRegistryHint(t *testing.T) {
+func TestUnreachableRegistryHintBlamesTheNetwork(t *testing.T) {
 	err := appcmd.SettledError(workload.AppStatus{Name: "shop", State: workload.AppPaused, Reason: "web 1 on board2: BackOff: pull image nginx: the registry cannot be reached"})
 	if hint := kit.Classify(err).Hint; !strings.Contains(hint, "network, its DNS") || strings.Contains(hint, "file") {
 		t.Errorf("the hint is %q", hint)
 	}
 }
 
-func TestFailedRestartMessage(t *testing.T) {
+func TestFailedRestartIsNotReportedAsFailedRevision(t *testing.T) {
 	for want, st := range map[string]workload.AppStatus{
 		"the restart of app shop failed and was undone; revision 3 is running: no luck": {State: workload.AppRolledBack, Running: 3},
 		"the restart of app shop failed: no luck":                                       {State: workload.AppPaused, Running: 3},

@@ -32,7 +32,7 @@ func podmanScript(t *testing.T, file string) (asked string) {
 }
 
 // Images are built locally and pushed before the app is deployed.
-func TestDeployBuilds(t *testing.T) {
+func TestDeployBuildsAndPushesImages(t *testing.T) {
 	c := featuretest.Start(t)
 	arm := c.NewNode("board").Registration()
 	arm.Platform.Arch = "arm64"

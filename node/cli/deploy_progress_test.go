@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestPipedProgress(t *testing.T) {
+func TestPipedProgressPrintsOnlyChanges(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	p := newApp(Streams{Err: &out}, Environment{}).apps.NewRolloutProgress()

@@ -205,7 +205,7 @@ func (b *bench) want(code int, got int, out, errs string, did ...string) {
 	}
 }
 
-func TestInitUnderSystemd(t *testing.T) {
+func TestInitUnderSystemdSavesFlagsAndStartsService(t *testing.T) {
 	b := newBench(t)
 	b.booted = true
 	code := b.do(t.Context(), "init", "--advertise", "10.0.0.1:7500", "--name", "board-1", "--label", "a=b", "--log-level", "debug")
@@ -241,7 +241,7 @@ func TestInitPrintsTokenIfServiceFails(t *testing.T) {
 	}
 }
 
-func TestInitForeground(t *testing.T) {
+func TestInitRunsInForegroundOnRequestOrWithoutSystemd(t *testing.T) {
 	for _, args := range [][]string{{"init", "--foreground", "-o", "json"}, {"init", "-o", "json"}} {
 		b := newBench(t)
 		b.booted = args[1] == "--foreground" // the second case has no systemd

@@ -10,7 +10,7 @@ import (
 )
 
 // An instance of a global service is found by its node's name.
-func TestInstancesByName(t *testing.T) {
+func TestGlobalInstanceIsFoundByNodeName(t *testing.T) {
 	t.Parallel()
 	box := func(node, name, service, slot string) workload.Container {
 		return workload.Container{Node: node, NodeName: name, Name: service + slot, State: "running", Labels: map[string]string{

@@ -39,7 +39,7 @@ func (b *bench) expect(line string, code int, out, errs string) {
 	b.want(code, b.do(ctx, strings.Fields(line)...), out, errs)
 }
 
-func TestUpgradeCommands(t *testing.T) {
+func TestTrustedUpgradeCanBePausedAndResumed(t *testing.T) {
 	t.Parallel()
 	var host *feature.Host
 	b, c := benchWith(t, func(h *feature.Host) { host = h; upgrade.Serve(h) })
@@ -86,7 +86,7 @@ func TestUpgradeCommands(t *testing.T) {
 	b.expect("upgrade status", 0, "is done: 1 of 1 nodes", "")
 }
 
-func TestUserCommands(t *testing.T) {
+func TestCredentialsWorkUntilUserIsRemoved(t *testing.T) {
 	t.Parallel()
 	b, c := benchWith(t, users.Serve)
 	b.expect("user add anna", 2, "", "piccolo user add: --role is missing")

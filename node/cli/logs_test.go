@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/podman/podmantest"
 )
 
-func TestPreviousLogs(t *testing.T) {
+func TestPreviousLogsShowLastRemovedContainer(t *testing.T) {
 	t.Parallel()
 	b, c := benchWith(t, lastlog.Serve)
 	fake := podmantest.NewFake(t, "5.4.2")

@@ -20,7 +20,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestJoinAgain(t *testing.T) {
+func TestRepeatedJoinChangesNothing(t *testing.T) {
 	b := newBench(t)
 	b.booted, b.member, b.service.running = true, true, true
 	b.serve()
@@ -134,7 +134,7 @@ func TestWithoutAClusterLeaveAndRunEndAlike(t *testing.T) {
 	b.want(0, b.do(t.Context(), "join"), "Ready after", "its daemon is not responding. Starting it now", "join", "install", "start", "reload")
 }
 
-func TestLeaveAndReset(t *testing.T) {
+func TestLeaveAndResetDisableOnlyOwnService(t *testing.T) {
 	b := newBench(t)
 	b.booted = true
 	b.serve()
@@ -154,7 +154,7 @@ func TestLeaveAndReset(t *testing.T) {
 	b.want(0, b.do(t.Context(), "reset"), "No node found in "+b.env["PICCOLO_DATA_DIR"]+"; nothing was deleted.", "")
 }
 
-func TestRecoveryKeyWarning(t *testing.T) {
+func TestLeaveAndResetWarnAboutRecoveryKey(t *testing.T) {
 	b := newBench(t)
 	b.serve()
 	b.write("data/"+datadir.RecoveryKeyFile, "")

@@ -21,7 +21,7 @@ import (
 )
 
 // Each example in docs/alerts.md is valid and survives a round trip through `alert config`.
-func TestAlertsPage(t *testing.T) {
+func TestAlertsPageExamplesAreValid(t *testing.T) {
 	page, err := os.ReadFile("../../docs/alerts.md")
 	if err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ func TestAlertsPage(t *testing.T) {
 	}
 }
 
-func TestVerifyExport(t *testing.T) {
+func TestVerifyExportDetectsMissingAndChangedEntries(t *testing.T) {
 	var head auth.AuditHead
 	var lines []string
 	for _, operation := range []string{"deploy", "scale <\u009b>", "stop"} {

@@ -150,7 +150,7 @@ volumes: {data%[1]d: }`, version))
 	b.expect("up -d", 0, "App web: revision", "")
 }
 
-func TestDefaultPlatform(t *testing.T) {
+func TestDefaultPlatformMatchesTargetNodes(t *testing.T) {
 	t.Parallel()
 	node := func(name, arch, variant string) topology.Node {
 		return topology.Node{Name: name, Platform: topology.Platform{OS: "linux", Arch: arch, Variant: variant}}

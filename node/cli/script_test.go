@@ -11,9 +11,9 @@ import (
 
 var update = flag.Bool("update", false, "update testdata/cli and docs/commands.md")
 
-// TestScripts runs the real command line, as a process of its own, against a
-// fake daemon on a socket.
-func TestScripts(t *testing.T) {
+// TestCommandOutputMatchesScripts runs the real command line, as a process of its own, against a fake daemon on a
+// socket.
+func TestCommandOutputMatchesScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                 filepath.Join("..", "..", "testdata", "cli"),
 		UpdateScripts:       *update,

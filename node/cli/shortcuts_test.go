@@ -39,7 +39,7 @@ func commandOf(t *testing.T, line []string) *ucli.Command {
 }
 
 // Every hint for another tool's command names commands that exist.
-func TestEquivalentsExist(t *testing.T) {
+func TestEquivalentHintsNameExistingCommands(t *testing.T) {
 	t.Parallel()
 	for typed, hint := range equivalents() {
 		words := strings.Fields(typed)

@@ -9,8 +9,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestStatusPage covers the lines that the golden pages in testdata/cli do not have.
-func TestStatusPage(t *testing.T) {
+// TestStatusPageShowsOptionalLines covers the lines that the golden pages in testdata/cli do not have.
+func TestStatusPageShowsOptionalLines(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 12, 18, 20, 31, 0, 0, time.Local)
 	island := &api.ReachableNodes{Nodes: []api.Neighbour{{Name: "board3", PlanRevision: 90}, {Name: "board4"}}, NewestPlan: 104}

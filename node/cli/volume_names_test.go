@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestVolumeNames(t *testing.T) {
+func TestShortVolumeNameResolvesIfUnambiguous(t *testing.T) {
 	t.Parallel()
 	b, mux := newBench(t), http.NewServeMux()
 	var list []volume.VolumeCopy

@@ -51,7 +51,7 @@ func TestOnlyMasterYearsAhead(t *testing.T) {
 }
 
 // Init warns about a wrong clock, and boards can join once it is corrected.
-func TestInitYearsAhead(t *testing.T) {
+func TestInitWarnsAboutClockYearsAhead(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 2, nodetest.Options{Log: true, Born: yearsAhead})
 	if said := strings.Join(c.Init.Warnings, "\n"); !strings.Contains(said, "is not trusted") || !strings.Contains(said, "piccolo token rm") {
@@ -85,7 +85,7 @@ func waitTime(t testing.TB, n *nodetest.Node, wall func() time.Time) {
 }
 
 // The only master's clock is ahead by a plausible time, so its certificates spread that time.
-func TestResetClock(t *testing.T) {
+func TestClusterTimeGoesBackOnlyAfterClockReset(t *testing.T) {
 	runtest.Slow(t)
 	c := nodetest.With(t, 2, nodetest.Options{Log: true})
 	m, sub := c.Master(), c.Node(1)

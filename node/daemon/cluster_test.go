@@ -23,8 +23,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestCluster covers the everyday use of one cluster. The subtests share it and run in order.
-func TestCluster(t *testing.T) {
+// TestClusterSupportsEverydayOperations covers the everyday use of one cluster. The subtests share it and run in
+// order.
+func TestClusterSupportsEverydayOperations(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 3)
 	for i := range 3 {

@@ -16,8 +16,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestThreeMasters runs its subtests in order on one cluster.
-func TestThreeMasters(t *testing.T) {
+// TestThreeMastersTolerateOneFaultyMaster runs its subtests in order on one cluster.
+func TestThreeMastersTolerateOneFaultyMaster(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 2, nodetest.Options{Log: true})
 	sub := c.Node(1)

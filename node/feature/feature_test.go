@@ -46,8 +46,8 @@ func TestLimitHoldsUnderConcurrentWrites(t *testing.T) {
 	c.WantError(err, api.KindNotFound, "note \"other\" not found (run `piccolo note ls` to list the notes)")
 }
 
-// TestDocumentedExample keeps the example in the manual equal to the one that is compiled and run.
-func TestDocumentedExample(t *testing.T) {
+// TestDocumentedExampleMatchesCompiledCode keeps the example in the manual equal to the one that is compiled and run.
+func TestDocumentedExampleMatchesCompiledCode(t *testing.T) {
 	source, err := os.ReadFile("example_test.go")
 	if err != nil {
 		t.Fatal(err)

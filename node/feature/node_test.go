@@ -20,7 +20,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestStreams(t *testing.T) {
+func TestStreamsRelayDataAndErrors(t *testing.T) {
 	t.Parallel()
 	var h *feature.Host
 	c, cut := featuretest.Start(t, func(host *feature.Host) { h = host }), make(chan error, 1)

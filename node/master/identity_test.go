@@ -216,7 +216,7 @@ func TestTokenUsesCountNodesNotRequests(t *testing.T) {
 	}
 }
 
-func TestClusterIsFull(t *testing.T) {
+func TestFullClusterRejectsRegistration(t *testing.T) {
 	runtest.Slow(t)
 	c := newCluster(t, nil)
 	token := c.token(auth.JoinOptions{})

@@ -67,7 +67,7 @@ func (k *tracked) step(t *testing.T) (client, server int) {
 	return client, server
 }
 
-func TestConnections(t *testing.T) {
+func TestConnectionsAreKeptUntilTheirInstanceIsGone(t *testing.T) {
 	node := []int{2}
 	unreachable := func(k *tracked) { k.runs, k.state.Away, k.state.Unreachable = false, node, node }
 	back := func(k *tracked) { k.runs, k.state.Away, k.state.Unreachable = true, nil, nil }
@@ -107,7 +107,7 @@ func TestConnections(t *testing.T) {
 	}
 }
 
-func TestStaleUDP(t *testing.T) {
+func TestOnlyStaleUDPEntriesAreDeleted(t *testing.T) {
 	k := newTracked()
 	k.state.HostUDP = []rules.HostPort{{Instance: "dns", Port: 53}}
 	k.step(t)
@@ -146,9 +146,9 @@ func TestStaleUDP(t *testing.T) {
 	}
 }
 
-// TestFirstStartBudget also checks a UDP client that sends before the first start: its entry already has the instance's
-// address, so it needs no dump.
-func TestFirstStartBudget(t *testing.T) {
+// TestFirstStartStaysWithinConntrackBudget also checks a UDP client that sends before the first start: its entry
+// already has the instance's address, so it needs no dump.
+func TestFirstStartStaysWithinConntrackBudget(t *testing.T) {
 	k := newTracked()
 	dumps := func() (n int) {
 		t.Helper()

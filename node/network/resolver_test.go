@@ -35,8 +35,8 @@ func TestExitedResolverIsRestarted(t *testing.T) {
 	})
 }
 
-// TestRejectedDiversion: `nft -i` keeps running after a line that it rejects.
-func TestRejectedDiversion(t *testing.T) {
+// `nft -i` keeps running after a line that it rejects.
+func TestRejectedDiversionReturnsNftError(t *testing.T) {
 	r := newResolver(slog.New(slog.DiscardHandler))
 	for _, loaded := range []bool{false, true} {
 		r.loaded = func(string) (bool, error) { return loaded, nil }

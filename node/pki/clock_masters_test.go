@@ -98,7 +98,7 @@ func TestTimeServerDecidesBetweenTwo(t *testing.T) {
 
 // However the clocks stand: the time never goes back behind what is proven, and
 // one liar among three changes nothing for the two that agree.
-func TestConferProperty(t *testing.T) {
+func TestOneWrongMasterOfThreeCannotMoveTheClock(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		wall := built.Add(time.Duration(rapid.Int64Range(0, int64(300*24*time.Hour)).Draw(rt, "wall")))
 		c, err := NewClock(ClockOptions{Build: built, Wall: func() time.Time { return wall }})

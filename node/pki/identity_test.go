@@ -126,7 +126,7 @@ func TestLoadRefusesDamagedOrExposedFiles(t *testing.T) {
 	}
 }
 
-func TestSaveCertificateRefuses(t *testing.T) {
+func TestSaveCertificateRefusesInvalidOrForeignChain(t *testing.T) {
 	clock := newClock(t, nil)
 	ca, other := newCA(t, "home", clock), newCA(t, "home", clock)
 	id, stranger := newNode(t, ca, subProfile), newNode(t, ca, subProfile)

@@ -258,7 +258,7 @@ func TestRenewsInTimeAfterYearsOff(t *testing.T) {
 	})
 }
 
-func TestRenewerOptions(t *testing.T) {
+func TestNewRenewerRejectsMissingOptions(t *testing.T) {
 	clock := newClock(t, nil)
 	source := newSource(t, newNode(t, newCA(t, "home", clock), subProfile), clock)
 	renew := func(context.Context, []byte) ([]byte, error) { return nil, nil }

@@ -2,7 +2,7 @@ package workload
 
 import "testing"
 
-func TestParseImageRef(t *testing.T) {
+func TestImageReferencesAreValidatedAndNormalized(t *testing.T) {
 	t.Parallel()
 	const d = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
 	for text, want := range map[string]string{

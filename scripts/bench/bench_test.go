@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestQuantile(t *testing.T) {
+func TestQuantileUsesNearestRank(t *testing.T) {
 	twenty := make([]float64, 20)
 	for i := range twenty {
 		twenty[i] = float64(i + 1)
@@ -37,7 +37,7 @@ func TestQuantile(t *testing.T) {
 	}
 }
 
-func TestVerdict(t *testing.T) {
+func TestOneBadSampleFailsTheVerdict(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		f      figure
@@ -59,7 +59,7 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-func TestShow(t *testing.T) {
+func TestShowRoundsToThreeDigits(t *testing.T) {
 	for _, tt := range []struct {
 		unit   string
 		values []float64
@@ -79,7 +79,7 @@ func TestShow(t *testing.T) {
 	}
 }
 
-func TestTable(t *testing.T) {
+func TestTableListsMeasurementsAndFailures(t *testing.T) {
 	r := report{Began: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Failures: []string{"idle: broken\nand more"}}
 	s := &session{report: &r, talk: io.Discard}
 	f := newFigure(&cluster{size: 3}, "kill -9 → NotReady", "s", atMost(0.1, "≤ 100 ms"))
@@ -101,7 +101,7 @@ func TestTable(t *testing.T) {
 	}
 }
 
-func TestParse(t *testing.T) {
+func TestParseAppliesQuickAndRejectsInvalidFlags(t *testing.T) {
 	binary := t.TempDir() // anything that exists
 	o, err := parse([]string{"-binary", binary, "-quick", "-runs", "7", "-only", "join,idle"}, io.Discard)
 	if err != nil {
@@ -128,7 +128,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-func TestParseStat(t *testing.T) {
+func TestParseStatReadsCPUAndStartTime(t *testing.T) {
 	text := "42 (a) b (c) S 1 2 3 4 5 6 7 8 9 10 250 50 0 0 20 0 12 0 98765 1 2 3\n"
 	got, err := parseStat(text)
 	if err != nil {

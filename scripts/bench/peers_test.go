@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestComparedCells(t *testing.T) {
+func TestComparedCellShowsRatioOnlyIfComplete(t *testing.T) {
 	for _, c := range []struct {
 		higher     bool
 		own, other comparedResult
@@ -23,7 +23,7 @@ func TestComparedCells(t *testing.T) {
 	}
 }
 
-func TestParseWrk(t *testing.T) {
+func TestParseWrkReadsResultsAndRejectsErrorPages(t *testing.T) {
 	const out = "    Latency   1.10ms  200.00us   9.00ms   75.99%\n     90%    1.50ms\n     99%  830.00us\nRequests/sec:  28000.50\n"
 	if rate, p99, err := parseWrk(out); rate != 28000.5 || p99 != 830*time.Microsecond || err != nil {
 		t.Errorf("got %v, %v, %v", rate, p99, err)
@@ -33,7 +33,7 @@ func TestParseWrk(t *testing.T) {
 	}
 }
 
-func TestTimestampSpan(t *testing.T) {
+func TestTimestampSpanCoversAllUnitsOrFails(t *testing.T) {
 	if got, err := timestampSpan("1200\n1500\n\n1000\n4000"); got != 3*time.Millisecond || err != nil {
 		t.Errorf("got %v, %v", got, err)
 	}

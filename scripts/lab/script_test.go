@@ -124,7 +124,7 @@ func TestLabOfADeadProcessIsOrphaned(t *testing.T) {
 }
 
 // A process is known by its program, its first argument and the board that it runs on.
-func TestProcess(t *testing.T) {
+func TestProcessIsFoundByProgramAndArgument(t *testing.T) {
 	shell, err := os.ReadFile("/bin/sh")
 	if err != nil {
 		t.Fatal(err)

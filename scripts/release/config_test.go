@@ -49,7 +49,7 @@ func write(t *testing.T, path, text string, mode os.FileMode) string {
 
 // The template has every setting that the help shows, with its default, and
 // no other.
-func TestConfigTemplate(t *testing.T) {
+func TestConfigTemplateMatchesProgramDefaults(t *testing.T) {
 	_, help, _ := piccolo(t, "--help")
 	_, daemon, _ := piccolo(t, "run", "--help")
 	help += daemon

@@ -101,7 +101,7 @@ func files(t *testing.T, dir string) map[string]string {
 	return out
 }
 
-func TestInstall(t *testing.T) {
+func TestInstallerKeepsUserDataUntilPurge(t *testing.T) {
 	amd64 := onMachine(t, "x86_64")
 	dir, root := tree(t, "amd64"), t.TempDir()
 	install := func(args ...string) string {
@@ -208,7 +208,7 @@ func TestUninstallRemovesTemplate(t *testing.T) {
 	}
 }
 
-func TestInstallArchitecture(t *testing.T) {
+func TestInstallAcceptsOnlyCompatibleArchitecture(t *testing.T) {
 	for _, test := range []struct {
 		machine, loader, arch string
 		refusal               string
@@ -252,7 +252,7 @@ func TestInstallArchitecture(t *testing.T) {
 	}
 }
 
-func TestInstallRefusals(t *testing.T) {
+func TestRefusedInstallWritesNothing(t *testing.T) {
 	damage := func(t *testing.T, path string) {
 		write(t, path, "damaged\n", 0o644)
 	}

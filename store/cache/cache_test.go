@@ -36,7 +36,7 @@ func save(t testing.TB, c *Cache, p plan, want bool) {
 	}
 }
 
-func TestSaveAndLoad(t *testing.T) {
+func TestSaveWritesOnlyChangedValues(t *testing.T) {
 	c := newCache(t)
 	if _, err := Load[plan](c, "plan"); !errors.Is(err, ErrNotFound) {
 		t.Fatalf("Load of nothing: %v, want ErrNotFound", err)

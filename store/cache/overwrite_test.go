@@ -39,7 +39,7 @@ func sized(revision, size int) plan {
 	return plan{revision, strings.Repeat(fmt.Sprint(revision%10), size)}
 }
 
-func TestSaveBudget(t *testing.T) {
+func TestSaveStaysWithinWriteBudget(t *testing.T) {
 	c := newCache(t)
 	save(t, c, sized(1, 1500), true)
 	save(t, c, sized(2, 1500), true)
@@ -99,8 +99,9 @@ func TestTornSaveLeavesAUsablePlan(t *testing.T) {
 	}
 }
 
-// TestSizes starts from the files of an older release that was interrupted while both names had the same file.
-func TestSizes(t *testing.T) {
+// TestSaveKeepsPreviousValueAcrossSizeChanges starts from the files of an older release that was interrupted while
+// both names had the same file.
+func TestSaveKeepsPreviousValueAcrossSizeChanges(t *testing.T) {
 	c := newCache(t)
 	path := filepath.Join(c.dir, "plan")
 	if err := errors.Join(os.WriteFile(path, encode(must(json.Marshal(sized(1, 10)))), 0o600), os.Link(path, path+prevSuffix)); err != nil {

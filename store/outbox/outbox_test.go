@@ -115,7 +115,7 @@ func (r *rig) newest() string {
 	return files[len(files)-1]
 }
 
-func TestAppendAndReopen(t *testing.T) {
+func TestUnacknowledgedEntriesSurviveReopen(t *testing.T) {
 	r := newRig(t, nil)
 	r.must(KindEvent, "a")
 	r.must(KindAudit, "b")

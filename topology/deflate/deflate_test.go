@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestRoundTrip(t *testing.T) {
+func TestExpandRestoresAllParts(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var parts [][]byte
 	for _, n := range []int{0, 1, 50, 3000, 100_000} {

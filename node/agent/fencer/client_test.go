@@ -209,9 +209,8 @@ func TestKilledFencerIsReplaced(t *testing.T) {
 	}
 }
 
-// TestSignalAll ends the processes of a container, and not that which watches it:
-// here this test.
-func TestSignalAll(t *testing.T) {
+// The test process stands in for conmon.
+func TestSignalReachesContainerButNotConmon(t *testing.T) {
 	if _, err := signalAll("", unix.SIGTERM); err == nil {
 		t.Error("every process is of a container without an id")
 	}

@@ -187,9 +187,9 @@ func TestUpgradeAdoptsPlannedPaths(t *testing.T) {
 	}
 }
 
-// TestUpgradeVolumes: a volume of the plan that an earlier release has not made yet is made
-// now; one whose directory is there, or the disk of all is missing, has had data.
-func TestUpgradeVolumes(t *testing.T) {
+// A volume of the plan that an earlier release has not made yet is made now; one whose directory is there, or the disk
+// of all is missing, has had data.
+func TestUpgradeCreatesOnlyVolumesThatNeverHadData(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t)
 	i := volumeUser()

@@ -26,8 +26,9 @@ func (unsurveyed) Volumes(context.Context) ([]podman.Volume, error)   { return n
 func (unsurveyed) Networks(context.Context) ([]podman.Network, error) { return nil, nil }
 func (unsurveyed) Provide(context.Context, workload.Instance) error   { return nil }
 
-// TestStartBudget counts the requests up to the start of an app's first container, which also needs a network.
-func TestStartBudget(t *testing.T) {
+// TestStartStaysWithinPodmanCallBudget counts the requests up to the start of an app's first container, which also
+// needs a network.
+func TestStartStaysWithinPodmanCallBudget(t *testing.T) {
 	fake := podmantest.NewFake(t, "")
 	fake.Hang(podmantest.OpStart)
 	e, err := podman.New(podman.Options{Socket: fake.Socket()})

@@ -104,7 +104,7 @@ func TestJobThatCannotStart(t *testing.T) {
 	})
 }
 
-func TestJobRetries(t *testing.T) {
+func TestEachJobRunGetsItsOwnRetries(t *testing.T) {
 	run(t, func(r *rig) {
 		r.behave("dump", life{runs: time.Second, code: 1})
 		r.applyPlan(dump(policy(workload.RestartOnFailure, 2)))
@@ -224,7 +224,7 @@ func TestJobOutlivesUpdate(t *testing.T) {
 	})
 }
 
-func TestJobResumed(t *testing.T) {
+func TestInterruptedJobFollowsItsRestartPolicy(t *testing.T) {
 	for name, c := range map[string]struct {
 		policy    workload.RestartPolicy
 		interrupt func(*rig)
@@ -258,7 +258,7 @@ func TestJobResumed(t *testing.T) {
 }
 
 // A run that still waits for its dependency is not lost when the daemon restarts, as it does for a promotion.
-func TestWaitingJobResumed(t *testing.T) {
+func TestWaitingJobSurvivesDaemonRestart(t *testing.T) {
 	run(t, func(r *rig) {
 		seed := instance("seed", policy(workload.RestartNo, 0))
 		job := dump(needs("seed", workload.ConditionCompleted))

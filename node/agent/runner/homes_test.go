@@ -21,7 +21,7 @@ func housed(dir string, generation uint64) func(*workload.Instance) {
 	}
 }
 
-func TestHomes(t *testing.T) {
+func TestRelocatedVolumeIsUsedOnlyWhenMounted(t *testing.T) {
 	root := t.TempDir()
 	dir := filepath.Join(root, "disk")
 	runtest.OK(t, os.WriteFile(filepath.Join(root, "mountinfo"), []byte("1 1 8:1 / / rw - ext4 a rw\n"), 0o600))

@@ -103,7 +103,7 @@ func TestPreStartRunsBeforeEachStart(t *testing.T) {
 	})
 }
 
-func TestPreStartFails(t *testing.T) {
+func TestFailedPreStartHookFollowsRestartPolicy(t *testing.T) {
 	run(t, func(r *rig) {
 		web, once := instance("web", steps("fill")), instance("once", steps("fill"), policy(workload.RestartNo, 0))
 		r.stepsLive(life{runs: time.Second, code: 3, says: []string{"trying", "no such table"}})

@@ -260,7 +260,7 @@ func TestFailedOptionalDependencyIsSkipped(t *testing.T) {
 	})
 }
 
-func TestOptionalHealthy(t *testing.T) {
+func TestOptionalDependencyBlocksOnlyWhileStarting(t *testing.T) {
 	for name, c := range map[string]struct {
 		life  life
 		cache workload.Instance

@@ -43,9 +43,9 @@ func TestLocalStopLastsUntilUndone(t *testing.T) {
 	})
 }
 
-// TestRestartedLocally: what runs is restarted, what failed or waits is tried at
-// once and without blame, and what the plan has stopped stays so.
-func TestRestartedLocally(t *testing.T) {
+// What runs is restarted, what failed or waits is tried at once and without blame, and what the plan has stopped stays
+// so.
+func TestLocalRestartSkipsOnlyStoppedInstances(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["broken"] = life{runs: time.Second, code: 1}
 		r.engine.lives["once"] = life{runs: time.Second, code: 1}

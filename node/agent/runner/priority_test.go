@@ -14,8 +14,8 @@ func priority(p workload.Priority) func(*workload.Instance) {
 	return func(i *workload.Instance) { i.Priority = p }
 }
 
-// TestPriorityOrder: an instance starts after those that it displaces have stopped, and after a boot before lower ones.
-func TestPriorityOrder(t *testing.T) {
+// An instance starts after those that it displaces have stopped, and after a boot before lower ones.
+func TestInstancesStartInPriorityOrder(t *testing.T) {
 	run(t, func(r *rig) {
 		want := func(calls string) {
 			t.Helper()

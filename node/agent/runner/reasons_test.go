@@ -84,7 +84,7 @@ func TestUnhealthyStatusIncludesLog(t *testing.T) {
 	})
 }
 
-func TestFailureFields(t *testing.T) {
+func TestFailureReasonHasCodeAndHidesOutput(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web")
 		r.engine.edit(func() { r.engine.fails["start "+i.ID] = fmt.Errorf("%w: hunter2 not found", podman.ErrNoCommand) })

@@ -383,7 +383,7 @@ func TestBrokenContainerIsRecreated(t *testing.T) {
 	})
 }
 
-func TestValidate(t *testing.T) {
+func TestValidateRejectsDuplicateAndIncompleteInstances(t *testing.T) {
 	t.Parallel()
 	i := instance("web")
 	for _, bad := range [][]workload.Instance{{i, i}, {{ID: "x"}}} {

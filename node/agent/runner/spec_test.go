@@ -22,9 +22,8 @@ func (fileStore) Path(kind workload.FileKind, use workload.SecretUse) (string, e
 	return "/run/piccolo/" + string(kind) + "/" + use.Name + "-" + use.Version, nil
 }
 
-// TestSpec: the names, labels and aliases are piccolo's own, and the rest is as
-// the file has it.
-func TestSpec(t *testing.T) {
+// The names, labels and aliases are piccolo's own, and the rest is as the file has it.
+func TestInstanceConvertsToPodmanSpec(t *testing.T) {
 	t.Parallel()
 	i := instance("web", func(i *workload.Instance) {
 		i.Revision = 7
@@ -87,7 +86,7 @@ func TestSpec(t *testing.T) {
 	}
 }
 
-func TestEffectiveCheck(t *testing.T) {
+func TestServiceHealthCheckOverridesImageCheck(t *testing.T) {
 	t.Parallel()
 	image := &workload.HealthCheck{Test: []string{"CMD", "image"}, Interval: topology.Duration(time.Minute), Retries: 5}
 	full := func(test string, interval time.Duration, retries int) *workload.HealthCheck {
@@ -118,7 +117,7 @@ type oneFile struct {
 
 func (f oneFile) Path(workload.FileKind, workload.SecretUse) (string, error) { return f.path, nil }
 
-func TestSecretVariables(t *testing.T) {
+func TestSecretVariableReachesContainerButNotPlan(t *testing.T) {
 	files, i := oneFile{path: t.TempDir() + "/secret"}, instance("db", env("A", "b"))
 	i.Spec.Secrets = []workload.SecretUse{{Name: "password", Env: "PASSWORD"}}
 	if err := os.WriteFile(files.path, []byte("hunter2"), 0o600); err != nil {

@@ -156,7 +156,7 @@ func TestAgentCallsReachMaster(t *testing.T) {
 	must(t, a.Leave(limited(t), id))
 }
 
-func TestAgentSession(t *testing.T) {
+func TestAgentSessionSendsAnswersUntilCanceled(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	a, id := dialAgent(t, m)
@@ -223,8 +223,8 @@ func TestAgentErrorsKeepTheirCause(t *testing.T) {
 
 func err1[T any](_ T, err error) error { return err }
 
-// TestDialAgentRefuses what is no master of this cluster, and says what it is.
-func TestDialAgentRefuses(t *testing.T) {
+// The error names the address and says what answered there.
+func TestDialAgentAcceptsOnlyOwnMasters(t *testing.T) {
 	t.Parallel()
 	m, other := serve(t), serve(t)
 	silent, err := net.Listen("tcp", "127.0.0.1:0")

@@ -16,7 +16,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 )
 
-func TestLongOperations(t *testing.T) {
+func TestLongOperationsRelayDataAndLateErrors(t *testing.T) {
 	t.Parallel()
 	type upload struct {
 		From io.Reader `upload:"binary"`

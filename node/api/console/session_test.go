@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-func TestSessionsExpire(t *testing.T) {
+func TestExpiredOrInvalidSessionsAreRejected(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "store.key")
 	if err := store.CreateKeyFile(path); err != nil {
 		t.Fatal(err)

@@ -68,8 +68,8 @@ func TestEverythingSurvivesTheWire(t *testing.T) {
 	t.Run("answer", func(t *testing.T) { survives(t, answers, FromAnswer, sure((*AgentMessage).Answer)) })
 }
 
-// TestReportStatusWord is the published field beside the conditions.
-func TestReportStatusWord(t *testing.T) {
+// Status is the published field beside the conditions.
+func TestReportStatusSummarizesConditions(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := reports.Draw(t, "r")
 		want := "ok"

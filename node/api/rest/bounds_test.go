@@ -100,7 +100,7 @@ func TestHugeHeadIsRefused(t *testing.T) {
 	})
 }
 
-func TestConnectionsPerAddress(t *testing.T) {
+func TestConnectionsPerAddressAreLimited(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	s, _, _ := c.Serve(func(o *rest.Options) { o.MaxConnectionsPerIP = 2 })
@@ -181,9 +181,8 @@ func TestRateLimitSparesNodes(t *testing.T) {
 	}
 }
 
-// TestTooManyServices: more than an app can have are refused before any work is done
-// for each of them.
-func TestTooManyServices(t *testing.T) {
+// The request is rejected before any work is done per service.
+func TestTooManyServicesAreRejected(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	h := c.Handler()
@@ -196,9 +195,8 @@ func TestTooManyServices(t *testing.T) {
 	isProblem(t, ask(t, c, h, "POST", "/api/v1/apps/shop/restart", `{"services":[`+strings.Join(restart, ",")+"]}"), 400, api.KindInvalid, "too many services (90000)")
 }
 
-// TestTooManyObjects: a megabyte of empty objects would be some hundred megabytes of
-// memory.
-func TestTooManyObjects(t *testing.T) {
+// A megabyte of empty objects would be some hundred megabytes of memory.
+func TestTooManyObjectsAreRejected(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	h := c.Handler()
@@ -208,8 +206,8 @@ func TestTooManyObjects(t *testing.T) {
 	}
 }
 
-// TestCommandsInProblems: what is to be typed can be copied from the document as it is.
-func TestCommandsInProblems(t *testing.T) {
+// What is to be typed can be copied from the document as it is.
+func TestProblemsDoNotEscapeAmpersands(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	if text := read(t, ask(t, c, c.Handler(), "GET", "/api/v1/a&&b", "")); !strings.Contains(text, "/api/v1/a&&b") {

@@ -48,7 +48,7 @@ func TestJSONThatIsRefused(t *testing.T) {
 	}
 }
 
-func TestMergePatch(t *testing.T) {
+func TestMergePatchDistinguishesNullFromAbsent(t *testing.T) {
 	patch, err := parsePatch([]byte(` {"labels":{"a":"1","b":null},"log_level":null,"status":"Maintenance"} `))
 	if err != nil {
 		t.Fatal(err)

@@ -54,7 +54,7 @@ func TestEveryOperationIsGuarded(t *testing.T) {
 	}
 }
 
-func TestWhoMayAcknowledge(t *testing.T) {
+func TestAcknowledgeRequiresPermissionAndMaster(t *testing.T) {
 	t.Parallel()
 	c := start(t, daemon.Features)
 	for p, want := range map[auth.Principal]api.Kind{

@@ -249,7 +249,7 @@ func TestStaleAnswersSaySo(t *testing.T) {
 	isProblem(t, ask(t, stale, stale.Handler(), "DELETE", "/api/v1/nodes/board", ""), 503, api.KindUnavailable, "cannot reach a master")
 }
 
-func TestHead(t *testing.T) {
+func TestHeadReturnsHeadersWithoutBody(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	server := httptest.NewServer(c.Handler())
@@ -267,7 +267,7 @@ func TestHead(t *testing.T) {
 	}
 }
 
-func TestHealthAndReadiness(t *testing.T) {
+func TestUnreadyServerIsStillHealthy(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	reasons := []string{"the store has no leader", "the agent has not started"}

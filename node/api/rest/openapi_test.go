@@ -71,7 +71,7 @@ func TestChangesRefuseUnknownParameters(t *testing.T) {
 }
 
 // The closed lists of the document are those of the code.
-func TestDocumentEnumerations(t *testing.T) {
+func TestOpenAPIEnumerationsMatchTheCode(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	schemas := document(t, c, c.Handler()).Components.Schemas

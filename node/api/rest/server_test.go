@@ -48,7 +48,7 @@ func TestWhoMayDoWhatOverTLS(t *testing.T) {
 	isProblem(t, master.as("pica.wrong").ask("GET", "/api/v1/nodes", ""), 401, api.KindUnauthenticated, "")
 }
 
-func TestLocalSocket(t *testing.T) {
+func TestLocalSocketServesOnlyItsOwner(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	_, socket, stop := c.Serve()
@@ -164,7 +164,7 @@ func TestBadOptionsAreRefused(t *testing.T) {
 	}
 }
 
-func TestCloseWithoutRun(t *testing.T) {
+func TestCloseWithoutRunRemovesSocket(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	socket := filepath.Join(t.TempDir(), "s")

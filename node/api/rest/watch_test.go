@@ -158,7 +158,7 @@ func TestSlowWatcherIsCut(t *testing.T) {
 	})
 }
 
-func TestTooManyWatchers(t *testing.T) {
+func TestTooManyWatchersAreRejected(t *testing.T) {
 	t.Parallel()
 	c := start(t)
 	hub, err := feed.New(feed.Options{MaxSubscribers: 2})

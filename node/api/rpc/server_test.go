@@ -213,8 +213,8 @@ func TestAnonymousMessagesAreNotRead(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
-// TestImpossibleMessages are refused before anything is done.
-func TestImpossibleMessages(t *testing.T) {
+// The messages are rejected before they have any effect.
+func TestInvalidAndOversizedMessagesAreRejected(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	c, self := attach(t, m), m.board.ID
@@ -272,7 +272,7 @@ func TestPanicEndsOneCall(t *testing.T) {
 	}
 }
 
-func TestPlanAndAck(t *testing.T) {
+func TestNodeReceivesPlanAndReportIsAcknowledged(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	c, self := attach(t, m), m.board.ID

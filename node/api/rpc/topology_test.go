@@ -39,7 +39,7 @@ func TestTopologyTakesEveryType(t *testing.T) {
 	}
 }
 
-func TestTopologyRefusals(t *testing.T) {
+func TestUnauthorizedOrInvalidTopologyUpdateIsRejected(t *testing.T) {
 	t.Parallel()
 	m := serve(t)
 	admin := bearing(t, m.Token.Reveal())

@@ -23,7 +23,7 @@ import (
 
 const hour = topology.Duration(time.Hour)
 
-func TestPermissionsAndAudit(t *testing.T) {
+func TestSilencesAreAuthorizedAndAudited(t *testing.T) {
 	t.Parallel()
 	c, ctx := featuretest.Start(t, Serve), t.Context()
 	c.AddApp("shop")
@@ -74,7 +74,7 @@ func TestInvalidSilencesAreRefused(t *testing.T) {
 	c.Must(add(admin, shop))
 }
 
-func TestSilencesEnd(t *testing.T) {
+func TestSilencesAreDeletedOnExpiryOrWithTheirAlert(t *testing.T) {
 	t.Parallel()
 	c, ctx := featuretest.Start(t, Serve), t.Context()
 	wantStored := func(want int) {

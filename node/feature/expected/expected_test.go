@@ -66,7 +66,7 @@ func TestExpectedBoardJoinsOnce(t *testing.T) {
 	c.WantError(err, api.KindDenied, "is not expected")
 }
 
-func TestPermissionsAndAudit(t *testing.T) {
+func TestExpectedBoardsAreAuthorizedAndAudited(t *testing.T) {
 	t.Parallel()
 	c, ctx := featuretest.Start(t, Serve), t.Context()
 	barn := api.ExpectRequest{Name: "barn", Serial: "3d1d1c2a"}

@@ -60,7 +60,7 @@ func (e *exported) write(_ context.Context, _ string, _ podman.Platform, w io.Wr
 	return errors.Join(err, archive.Close())
 }
 
-func TestCopyFromNode(t *testing.T) {
+func TestFailedPullFallsBackToVerifiedCopyFromNode(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*rig, *exported)
 		stops  bool

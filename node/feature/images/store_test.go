@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-func TestWriteAndRead(t *testing.T) {
+func TestWrittenBlobSurvivesRestart(t *testing.T) {
 	s, _ := newStore(t, 1<<20)
 	b := content(1, 100_000)
 	d := put(t, s, b)

@@ -29,7 +29,7 @@ func newNode(t *testing.T, setting string, onCard bool) *memory {
 	return m
 }
 
-func TestLogStorage(t *testing.T) {
+func TestLogStorageDependsOnSettingAndDisk(t *testing.T) {
 	for _, c := range []struct {
 		setting          string
 		onCard, inMemory bool

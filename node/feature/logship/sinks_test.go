@@ -85,8 +85,8 @@ func dialServer(t *testing.T, config *tls.Config, serve func(io.Reader)) (sink, 
 	return dialSyslog(t.Context(), &url.URL{Host: l.Addr().String()}, https.Client().Transport.(*http.Transport).TLSClientConfig)
 }
 
-// TestSyslogRefusedSession: in TLS 1.3 the refusal of a client arrives after its handshake has succeeded.
-func TestSyslogRefusedSession(t *testing.T) {
+// In TLS 1.3 the refusal of a client arrives after its handshake has succeeded.
+func TestSyslogDialReportsRefusalAfterHandshake(t *testing.T) {
 	t.Parallel()
 	s, err := dialServer(t, &tls.Config{MinVersion: tls.VersionTLS13, ClientAuth: tls.RequireAnyClientCert}, func(in io.Reader) { _, _ = io.Copy(io.Discard, in) })
 	if err == nil {

@@ -146,7 +146,7 @@ func TestDueTimeIsServedOnce(t *testing.T) {
 	c.WantAudit("rule apps:write restart shop/web/restart: ok", "rule apps:write restart shop/web/restart: ok")
 }
 
-func TestSignalsAndLevels(t *testing.T) {
+func TestSignalsAreValidatedAndTriggerChainedRules(t *testing.T) {
 	c := start(t, func(*server) {})
 	c.deploy(shop(
 		workload.Rule{Name: "set", Do: workload.DoSet, When: "signals.away", Signal: "closed"},

@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestWritableRules(t *testing.T) {
+func TestWritableRulesDependOnRoleAndApps(t *testing.T) {
 	onTwoNodes := workload.RuleStatus{App: "shop", Service: "web", Name: "exec"}
 	all := []workload.RuleStatus{{App: "blog", Service: "web", Name: "update"}, {App: "shop", Name: "sync"}, onTwoNodes, onTwoNodes}
 	for want, rights := range map[string]auth.Rights{

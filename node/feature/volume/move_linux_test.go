@@ -19,8 +19,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestInterruptedMove loses the destination of a plain volume in the middle of the copy.
-func TestInterruptedMove(t *testing.T) {
+// TestInterruptedMoveLeavesDataOnSource loses the destination of a plain volume in the middle of the copy.
+func TestInterruptedMoveLeavesDataOnSource(t *testing.T) {
 	if unit.Booted() {
 		t.Skip("under systemd, a transfer runs as a system service")
 	}

@@ -87,8 +87,8 @@ func TestFailoverKeepsAllWrites(t *testing.T) {
 	}
 }
 
-// TestInterruptedProtectedMove interrupts a move after the service has stopped for it.
-func TestInterruptedProtectedMove(t *testing.T) {
+// TestInterruptedProtectedMoveKeepsTheWriter interrupts a move after the service has stopped for it.
+func TestInterruptedProtectedMoveKeepsTheWriter(t *testing.T) {
 	c, writer, target := startProtected(t)
 	data := writer.commit(nil)
 	begin := func(ctx context.Context) (wait func() error) {

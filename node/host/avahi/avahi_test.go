@@ -58,7 +58,7 @@ func serveDNS(t *testing.T) (address string) {
 	return c.LocalAddr().String()
 }
 
-func TestDial(t *testing.T) {
+func TestDialResolvesLocalNames(t *testing.T) {
 	socket, server := serveAvahi(t), serveDNS(t)
 	for _, c := range []struct{ socket, name, want string }{
 		{socket, "nas.local", "192.0.2.1"},

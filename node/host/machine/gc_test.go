@@ -19,7 +19,7 @@ func TestGCPercentIsCapped(t *testing.T) {
 	}
 }
 
-func TestAdaptGC(t *testing.T) {
+func TestGCPercentRisesOnlyWhileBusy(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(IdleGCPercent))
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestResident(t *testing.T) {
+func TestEvictedProgramIsPinnedWhileMemoryAllows(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "program")
 	evict := func() { // a new sparse file has no cached pages
 		t.Helper()

@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/node/host/release/releasetest"
 )
 
-func TestReadReleaseKeys(t *testing.T) {
+func TestReadKeysAcceptsOnlyPublicKeyFiles(t *testing.T) {
 	a, b := releasetest.NewKey(t).Public, releasetest.NewKey(t).Public
 	for content, want := range map[string][]string{
 		"untrusted comment: minisign public key\n" + a + "\n": {a},

@@ -28,7 +28,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func TestVerify(t *testing.T) {
+func TestVerifyAcceptsOnlyTrustedSignatures(t *testing.T) {
 	key, other := releasetest.NewKey(t), releasetest.NewKey(t)
 	s := releasetest.Write(t, t.TempDir(), releasetest.Options{Version: "v1.2.3", Key: key})
 	both := []string{"no key", other.Public, key.Public}
@@ -55,7 +55,7 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-func TestParse(t *testing.T) {
+func TestParseRejectsInvalidManifests(t *testing.T) {
 	raw := string(releasetest.Write(t, t.TempDir(), releasetest.Options{Version: "v1", Arches: []string{"arm64"}}).Raw)
 	for _, test := range []struct{ old, with, says string }{
 		{`"version"`, `"of_a_later_release": 1, "version"`, ""},
@@ -80,7 +80,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-func TestParseKey(t *testing.T) {
+func TestParseKeyAcceptsExactlyOneMinisignKey(t *testing.T) {
 	key := releasetest.NewKey(t).Public
 	for _, text := range []string{key, " " + key + "\t\n", "untrusted comment: mine\n" + key + "\n", "\ufeffuntrusted comment: mine\r\n" + key + "\r\n\r\n"} {
 		if line, err := release.ParseKey(text); line != key || len(release.KeyID(text)) != 16 {
@@ -93,7 +93,7 @@ func TestParseKey(t *testing.T) {
 	}
 }
 
-func TestOpen(t *testing.T) {
+func TestOpenFindsReleaseByDirectoryOrFile(t *testing.T) {
 	dir := t.TempDir()
 	_, err := release.Open(dir)
 	_, gone := release.Open(filepath.Join(dir, "none"))
@@ -111,7 +111,7 @@ func TestOpen(t *testing.T) {
 	refused(t, "the tarball of another release", err, "is not part of release v2")
 }
 
-func TestCheck(t *testing.T) {
+func TestCheckRejectsMissingOrDamagedTarball(t *testing.T) {
 	s := releasetest.Write(t, t.TempDir(), releasetest.Options{Arches: []string{"arm64"}})
 	path, err := s.Check("arm64")
 	must(t, err)
@@ -129,7 +129,7 @@ func TestCheck(t *testing.T) {
 	refused(t, "removed", err, "is missing")
 }
 
-func TestArch(t *testing.T) {
+func TestArchDependsOnMachineAndWordSize(t *testing.T) {
 	for _, test := range []struct {
 		machine string
 		bits    int
@@ -156,7 +156,7 @@ func TestReleaseForTestsInstalls(t *testing.T) {
 	}
 }
 
-func TestCheckMasters(t *testing.T) {
+func TestCheckMastersAcceptsOnlySupportedFormats(t *testing.T) {
 	m := release.Manifest{Version: "v2", Format: 2, OldestFormat: 1}
 	for format, suits := range []bool{false, true, true, false} {
 		if err := m.CheckMasters("v", format); (err == nil) != suits {

@@ -44,7 +44,7 @@ func run(body func(testing.TB)) (said string, took time.Duration) {
 	return r.said, time.Since(began)
 }
 
-func TestEventually(t *testing.T) {
+func TestEventuallyWaitsUntilSuccessOrTimeout(t *testing.T) {
 	for name, tt := range map[string]struct {
 		after time.Duration
 		says  string
@@ -73,7 +73,7 @@ func TestEventually(t *testing.T) {
 	}
 }
 
-func TestRun(t *testing.T) {
+func TestRunReportsFailureOrHangOnce(t *testing.T) {
 	for name, tt := range map[string]struct {
 		part func(ctx context.Context, late <-chan struct{}) error
 		says string

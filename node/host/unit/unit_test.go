@@ -113,7 +113,7 @@ func TestInstallLeavesAPackagesFile(t *testing.T) {
 	}
 }
 
-func TestDropIn(t *testing.T) {
+func TestDropInContainsOnlyNonDefaultSettings(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		o    Options
@@ -180,7 +180,7 @@ func TestDropInStaysOnItsLines(t *testing.T) {
 	})
 }
 
-func TestDisable(t *testing.T) {
+func TestDisableStopsUnitOnlyIfInstalled(t *testing.T) {
 	u, f, _ := newUnit(t, Options{})
 	if err := u.Disable(t.Context()); err != nil || len(f.did) > 0 {
 		t.Fatalf("never installed: %v, %q", err, f.did)

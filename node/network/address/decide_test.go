@@ -7,8 +7,8 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestDecide: the cases of a cluster of three boards whose plan has the address on board 2.
-func TestDecide(t *testing.T) {
+// The cases of a cluster of three boards whose plan has the address on board 2.
+func TestFirstReachableNodeHoldsTheAddress(t *testing.T) {
 	t.Parallel()
 	plan := []int{2, 1, 3}
 	for _, x := range []struct {
@@ -60,7 +60,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-func TestSuccessor(t *testing.T) {
+func TestSuccessorIsNextLiveNodeThatCanServe(t *testing.T) {
 	t.Parallel()
 	website := []workload.NetworkService{{Web: &workload.Web{Host: "shop.local"}}}
 	for _, x := range []struct {

@@ -65,7 +65,7 @@ func table() *Table {
 	})
 }
 
-func TestLookup(t *testing.T) {
+func TestLookupResolvesOnlyNamesVisibleToClient(t *testing.T) {
 	names := table()
 	names.podmanDir = t.TempDir()
 	if err := os.WriteFile(filepath.Join(names.podmanDir, "piccolo-shop-fixed"), []byte("172.28.0.1\n0a1b 172.28.0.3  shop-near-1-0,near\n2c3d 172.28.0.4 fd00::4 six 192.0.2.1\n"), 0o600); err != nil {
@@ -96,8 +96,8 @@ func TestLookup(t *testing.T) {
 	}
 }
 
-// TestChosenServers: localhost is the container, and `dns:` opens no way to another app.
-func TestChosenServers(t *testing.T) {
+// localhost is the container, and `dns:` opens no way to another app.
+func TestCustomDNSServersCannotReachOtherApps(t *testing.T) {
 	got, chosen := table().servers(netip.MustParseAddr(mixed))
 	if want := []string{mixed + ":53", "10.210.0.17:53", "192.0.2.1:53"}; !chosen || !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)

@@ -13,7 +13,7 @@ import (
 
 func second(n int64) time.Time { return time.Unix(n, 0) }
 
-func TestMustReset(t *testing.T) {
+func TestSessionIsResetOnlyIfItMayBeStale(t *testing.T) {
 	for name, c := range map[string]struct {
 		answered         bool
 		handshake, ended time.Time
@@ -66,7 +66,7 @@ func TestUnansweredIgnoresKeepalives(t *testing.T) {
 	}
 }
 
-func TestTunnelAlert(t *testing.T) {
+func TestTunnelAlertRequiresTwoFailures(t *testing.T) {
 	nodes := []topology.Node{{ID: "a", Name: "board2"}, {ID: "b", Name: "board3"}}
 	if message, _ := tunnelAlert(nodes, map[string]int{"a": 1}); message != "" {
 		t.Errorf("after one failure: %s", message)

@@ -159,7 +159,7 @@ func echo(c net.Conn) error {
 	return err
 }
 
-func TestServerCloses(t *testing.T) {
+func TestClientReadsEOFWhenServerCloses(t *testing.T) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -176,7 +176,7 @@ func TestServerCloses(t *testing.T) {
 	}
 }
 
-func TestTooManyConnections(t *testing.T) {
+func TestConnectionsPastTheLimitAreClosed(t *testing.T) {
 	p := New(slog.New(slog.DiscardHandler))
 	p.connections = make(chan struct{}, 1)
 	at := published(t, p, "tcp", service(t))

@@ -26,8 +26,9 @@ func readUntil(c net.Conn, buffer, end []byte) error {
 	return nil
 }
 
-// TestProxyBudget uses a client and a service that do not allocate, so that it counts only the proxy.
-func TestProxyBudget(t *testing.T) {
+// TestProxyStaysWithinAllocationBudget uses a client and a service that do not allocate, so that it counts only the
+// proxy.
+func TestProxyStaysWithinAllocationBudget(t *testing.T) {
 	request := []byte("GET / HTTP/1.1\r\nHost: shop\r\n\r\n")
 	response := []byte("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 6\r\n\r\nhello!")
 	service, err := net.Listen("tcp", "127.0.0.1:0")

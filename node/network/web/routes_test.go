@@ -98,7 +98,7 @@ func TestUpdateRoutesToReadyEndpoints(t *testing.T) {
 	}
 }
 
-func TestHTTPSService(t *testing.T) {
+func TestHTTPSServiceGetsHTTP2OnlyForGRPC(t *testing.T) {
 	service := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.Proto, " ", r.TLS.ServerName)
 	}))

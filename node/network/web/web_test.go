@@ -245,7 +245,7 @@ func selfSigned(t *testing.T, host string) []byte {
 	return append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})...)
 }
 
-func TestTrustedProxies(t *testing.T) {
+func TestOnlyTrustedProxiesMaySetForwardedHeaders(t *testing.T) {
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.Header.Values("X-Forwarded-Proto"), r.Header.Values("X-Forwarded-For"), r.Header.Values("X-Real-IP"))
 	}))
@@ -271,8 +271,8 @@ func TestTrustedProxies(t *testing.T) {
 	}
 }
 
-// TestHTTP2Service: gRPC, and any request for a host with H2C, reaches a service that speaks only HTTP/2.
-func TestHTTP2Service(t *testing.T) {
+// gRPC, and any request for a host with H2C, reaches a service that speaks only HTTP/2.
+func TestGRPCAndH2CRequestsAreForwardedAsHTTP2(t *testing.T) {
 	h2c := new(http.Protocols)
 	h2c.SetUnencryptedHTTP2(true)
 	service := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

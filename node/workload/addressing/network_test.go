@@ -117,7 +117,7 @@ func TestHostNumbersAreUniqueAndStable(t *testing.T) {
 	})
 }
 
-func TestImpliedAliases(t *testing.T) {
+func TestHostnameAndSoleContainerNameBecomeAliases(t *testing.T) {
 	a := workload.App{Name: "tv", Networks: map[string]workload.Network{"default": {}}, Services: []workload.Service{
 		{Name: "db", Replicas: 1, Spec: workload.ContainerSpec{Hostname: "store", Networks: use("default")}},
 		{Name: "web", Replicas: 2, Spec: workload.ContainerSpec{Hostname: "web", Networks: use("default")}},

@@ -11,9 +11,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestStacksFit: the two stacks reserve 20.5 processors and 41 GB, which ten
-// boards of four processors and 8 GB have, and ten of two have but for the half.
-func TestStacksFit(t *testing.T) {
+// The two stacks reserve 20.5 processors and 41 GB, which ten boards of four processors and 8 GB have, and ten of two
+// have but for the half.
+func TestExampleStacksFitTenFourCoreBoards(t *testing.T) {
 	for cpus, want := range map[int]int{2: 1, 4: 0} {
 		var s placement.Situation
 		for i := 1; i <= 10; i++ {

@@ -35,7 +35,7 @@ func anyShape(t *rapid.T) func(image string, replicas int) workload.App {
 
 // Despite long outages, slow pulls and too little capacity, a good revision is not abandoned, a rollback always
 // completes, and an update completes once all nodes are back.
-func TestRolloutsEnd(t *testing.T) {
+func TestRolloutsCompleteDespiteOutages(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, shape := anySim(t), anyShape(t)
 		deploy := func(images ...string) {

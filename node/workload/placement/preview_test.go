@@ -50,7 +50,7 @@ func TestPreviewIsWhatHappens(t *testing.T) {
 	}
 }
 
-func TestDrainSteps(t *testing.T) {
+func TestDrainPreviewListsWhatMovesStopsAndStays(t *testing.T) {
 	s := three()
 	for _, id := range []string{"n-2", "n-3"} {
 		s.boards[id].Node.Status = topology.StatusMaintenance

@@ -20,7 +20,7 @@ func same[T comparable](t *testing.T, what string, got, want T) {
 	}
 }
 
-func TestDeployAndScale(t *testing.T) {
+func TestDeploySpreadsAndScalingKeepsPlacement(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("front", "v1", 3)))
 	first := s.turn()
@@ -181,7 +181,7 @@ func TestBadUpdateRollsBack(t *testing.T) {
 	}
 }
 
-func TestStopFirstUpdate(t *testing.T) {
+func TestStopFirstUpdateReplacesOneInstanceAtATime(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("front", "v1", 3, port(80), health)))
 	s.turns(8)

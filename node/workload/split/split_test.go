@@ -57,7 +57,7 @@ func TestJoinedPartsRestoreTheValue(t *testing.T) {
 	}
 }
 
-func TestOlderReleases(t *testing.T) {
+func TestOlderReleasesNeverAcceptPartialPlan(t *testing.T) {
 	p := plan("1")
 	if rest, compressed := Compress(p, Format-1); compressed != nil || !reflect.DeepEqual(rest, p) {
 		t.Errorf("an older node gets %+v", rest)

@@ -36,7 +36,7 @@ func program(t *testing.T, dependency map[string]string) {
 	t.Chdir(dir)
 }
 
-func TestCollects(t *testing.T) {
+func TestLicensesAreCollectedOnlyForShippedCode(t *testing.T) {
 	program(t, map[string]string{
 		"inner/inner.go": "package inner\n", "inner/COPYING": "inner terms", "LICENSE-MIT.txt": "outer terms", "NOTICE": "notice",
 		"unused/LICENSE": "of what is not linked in", "license.go": "package part\n",

@@ -53,7 +53,7 @@ func TestRefusalsChangeNothing(t *testing.T) {
 	}
 }
 
-func TestTargets(t *testing.T) {
+func TestParseTargetsExpandsAndDeduplicates(t *testing.T) {
 	for list, want := range map[string]string{
 		"":                         "[linux-amd64 linux-arm64 linux-armv7 linux-armv6 darwin-arm64 darwin-amd64]",
 		"arm64":                    "[linux-arm64]",
@@ -79,8 +79,8 @@ func TestTargetOverridesTheEnvironment(t *testing.T) {
 	}
 }
 
-// TestKeys is the life of a signing key: made, used, lost, and followed by its spare.
-func TestKeys(t *testing.T) {
+// TestSpareKeyReplacesLostSigningKey is the life of a signing key: made, used, lost, and followed by its spare.
+func TestSpareKeyReplacesLostSigningKey(t *testing.T) {
 	env, log := environment{"HOME": t.TempDir()}, &strings.Builder{}
 	path := filepath.Join(env["HOME"], ".config/piccolo/release.key")
 	first, err := chooseKeys(env.get, log)

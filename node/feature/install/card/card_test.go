@@ -189,7 +189,7 @@ func TestRefusedCardIsUnchanged(t *testing.T) {
 	}
 }
 
-func TestChooseArches(t *testing.T) {
+func TestChooseArchesFallsBackToCompatibleTarball(t *testing.T) {
 	t.Parallel()
 	for _, c := range [][3]string{
 		{"armv7 armv6", "arm64 armv7 armv6", "armv7 armv6"}, {"armv7 armv6", "armv7", "armv7"}, {"armv7", "armv6", "armv6"}, {"armv6", "armv7", "armv6"}, {"arm64", "armv6", "arm64"},
@@ -204,7 +204,7 @@ func TestChooseArches(t *testing.T) {
 	}
 }
 
-func TestOSPrefix(t *testing.T) {
+func TestInspectFindsCmdlineUnderOSPrefix(t *testing.T) {
 	dir := newCard(t, t.TempDir(), "debian", map[string]string{cmdlineFile: absent, "config.txt": "os_prefix=current/\n"})
 	check(t, os.Mkdir(filepath.Join(dir, "current"), 0o755))
 	check(t, os.WriteFile(filepath.Join(dir, "current", cmdlineFile), []byte("root=LABEL=writable\n"), 0o644))

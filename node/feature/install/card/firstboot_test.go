@@ -110,7 +110,7 @@ func counts(t *testing.T, text string, want map[string]int) {
 
 // The tests of the script are not parallel: a program cannot be started while a fork elsewhere holds it open for writing.
 
-func TestFirstBoot(t *testing.T) {
+func TestFirstBootRetriesUntilJoinedAndCleansUp(t *testing.T) {
 	b := newFakeBoard(t, "trixie", nil, Join{Name: "kitchen", Master: "10.0.0.1:7443", Labels: map[string]string{"room": "kitchen", "a": ""}})
 	counts(t, b.run("start"), map[string]int{"systemctl enable": 1, "systemctl start --no-block": 1})
 
@@ -147,7 +147,7 @@ func TestFirstBootWithoutUser(t *testing.T) {
 	}
 }
 
-func TestCardWithoutUser(t *testing.T) {
+func TestInspectDetectsCardWithoutUser(t *testing.T) {
 	for _, c := range []struct {
 		base    string
 		changes map[string]string

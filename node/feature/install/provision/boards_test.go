@@ -33,7 +33,7 @@ func TestAddressBecomesSSHArguments(t *testing.T) {
 	}
 }
 
-func TestParseFile(t *testing.T) {
+func TestParseFileToleratesEditorsAndExplainsMistakes(t *testing.T) {
 	const text = "boards:\n  - address: pi@a  # the first\n    name: kitchen\n    role: master\n    labels: {floor: 1.10, wet: no}\n  - pi@b\n  - hall=pi@c\n"
 	want := []Board{
 		{Address: "pi@a", Name: "kitchen", Role: topology.RoleMaster, Labels: map[string]string{"floor": "1.10", "wet": "no"}},

@@ -90,7 +90,7 @@ func listOf(words string) (list []*candidate) {
 	return list
 }
 
-func TestExistingCluster(t *testing.T) {
+func TestExistingClusterIsFoundAndForeignBoardsRefused(t *testing.T) {
 	for _, c := range []struct{ boards, name, want, strangers string }{
 		{"new new", "", "", ""},
 		{"x/master new", "", "x", ""},
@@ -189,7 +189,7 @@ func TestWhoMakesTheCluster(t *testing.T) {
 	}
 }
 
-func TestJudgeCheck(t *testing.T) {
+func TestCheckRebootsOnlyIfThatFixesTheBoard(t *testing.T) {
 	cgroup := readiness.Result{Check: "memory_cgroup", Severity: readiness.SeverityError, RebootNeeded: true}
 	unfixed := cgroup
 	unfixed.Fix = readiness.FixMemoryCgroup

@@ -23,7 +23,7 @@ func TestInterpreterPreservesArgumentsAndInput(t *testing.T) {
 	}
 }
 
-func TestParseFacts(t *testing.T) {
+func TestParseFactsToleratesBadValuesButNotTruncation(t *testing.T) {
 	now := time.Unix(1000, 0)
 	f, err := parseFacts("time=1030\npodman=podman version 5.4.2\ndisk_data=yes 2 /dev/sda1\nprogram=Segmentation fault\nnode={\"id\": \nend=yes\n", now, now.Add(time.Minute))
 	if err != nil || f.skew != 0 || f.podman != 5 || f.dataDisk != (volume{"/dev/sda1", 2048, true}) || f.program.Version != "" || f.member != nil || f.leftover != "node.json" {

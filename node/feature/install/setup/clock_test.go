@@ -14,7 +14,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestAdoptClock(t *testing.T) {
+func TestJoinAdoptsOnlyPlausibleMasterClock(t *testing.T) {
 	t.Parallel()
 	build := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	now := build.AddDate(0, 6, 0)

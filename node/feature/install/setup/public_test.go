@@ -7,7 +7,7 @@ import (
 	"piccolo.io/piccolo/node/host/netmon"
 )
 
-func TestPublicAddress(t *testing.T) {
+func TestPublicAddressReturnsOnlyPublicIPv4(t *testing.T) {
 	parse := func(text string) netip.Addr { a, _ := netip.ParseAddr(text); return a }
 	for _, c := range []struct{ advertised, own, want string }{
 		{"", "203.0.113.5", "203.0.113.5"},

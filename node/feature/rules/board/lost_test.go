@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestLostRuns(t *testing.T) {
+func TestLostRunsAreReportedUntilMovedOrExpired(t *testing.T) {
 	now := time.Now()
 	failed := &workload.RuleRun{Start: now, Error: "exited with code 137"}
 	running := &entry{Ref: Ref{"shop", "dump", "running"}, record: record{Requested: now}, running: true}

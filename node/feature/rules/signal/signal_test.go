@@ -36,7 +36,7 @@ func TestPayloadIsDecodedAsTheSignalsType(t *testing.T) {
 	}
 }
 
-func TestMessagesAndExpiry(t *testing.T) {
+func TestSignalFollowsMessagesUntilItExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		changes := make(chan struct{}, 100)
 		s := New(Options{Changed: func() { changes <- struct{}{} }})

@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestAddresses(t *testing.T) {
+func TestRepositoryURLMapsToArchiveURLs(t *testing.T) {
 	for _, c := range []struct{ url, branch, secret, want string }{
 		{"github.com/me/ops", "", "", "github.com/me/ops/archive/HEAD.tar.gz"},
 		{"github.com/me/ops.git", "fix/#1", "token", "api.github.com/repos/me/ops/tarball/fix/%231"},

@@ -9,7 +9,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestPull(t *testing.T) {
+func TestPullUpdatesOnlyUnpinnedImages(t *testing.T) {
 	s := start(t, workload.Rule{Name: "check", Do: workload.DoCheck})
 	chosen := tag + "@" + image(9).Digest
 	s.file.Services[0].Spec.Image, s.file.Services[0].Rules, s.file.Services[1].Rules = chosen, nil, nil

@@ -241,7 +241,7 @@ func TestRebuildForAnotherArchitecture(t *testing.T) {
 	s.want("has had a new image", 2, 2)
 }
 
-func TestJudgeHistory(t *testing.T) {
+func TestImageIsRejectedAfterOwnFailureOrManualRollback(t *testing.T) {
 	revision := workload.App{Revision: 2, Services: []workload.Service{{Name: "db"}, {Name: "web"}, {Name: "worker"}}}
 	has := func(s *workload.Service) bool { return s.Name != "db" }
 	for failure, want := range map[workload.RolloutFailure]verdict{

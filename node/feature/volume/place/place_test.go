@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-func TestHoldsAndLocations(t *testing.T) {
+func TestHoldGuardsLocationUntilItExpires(t *testing.T) {
 	var s *Service
 	c, ctx := featuretest.Start(t, func(h *feature.Host) { s = New(h) }), t.Context()
 	db, files := workload.Data{Key: "piccolo-shop-db", Volume: "piccolo-shop-db"}, workload.Data{Key: "shop:/srv/a b", Path: "/srv/a b"}

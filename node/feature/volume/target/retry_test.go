@@ -132,7 +132,7 @@ func serveFiles(channel ssh.Channel) {
 	s.Serve()
 }
 
-func TestSFTPOutages(t *testing.T) {
+func TestSFTPTargetSurvivesOutages(t *testing.T) {
 	c, address := serveSFTP(t, t.TempDir(), serveFiles)
 	survivesOutages(t, c, address)
 }
@@ -166,8 +166,8 @@ func TestCipherOrderDependsOnAESInstructions(t *testing.T) {
 	}
 }
 
-// TestS3Responses covers what a local server does not do on request.
-func TestS3Responses(t *testing.T) {
+// TestS3TargetRetriesOnlyRecoverableErrors covers what a local server does not do on request.
+func TestS3TargetRetriesOnlyRecoverableErrors(t *testing.T) {
 	upload := func(key string, age time.Duration) string {
 		return fmt.Sprintf("<Upload><Key>%s</Key><UploadId>1</UploadId><Initiated>%s</Initiated></Upload>", key, time.Now().Add(-age).Format(time.RFC3339))
 	}

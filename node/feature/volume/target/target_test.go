@@ -84,7 +84,7 @@ func contract(t *testing.T, target Target, sizes ...int) {
 	}
 }
 
-func TestDirectory(t *testing.T) {
+func TestDirectoryTargetMeetsContractAndCleansUp(t *testing.T) {
 	dir := t.TempDir()
 	abandoned, active := filepath.Join(dir, partialPrefix+"OLD"), filepath.Join(dir, partialPrefix+"NEW")
 	must(t, errors.Join(os.WriteFile(abandoned, nil, 0o600), os.WriteFile(active, nil, 0o600)))

@@ -49,7 +49,7 @@ func exported(t *testing.T, path string) *bytes.Buffer {
 	return &archive
 }
 
-func TestRoundTrip(t *testing.T) {
+func TestImportRestoresExportAndKeepsOldData(t *testing.T) {
 	from, to := t.TempDir(), Place{Path: filepath.Join(t.TempDir(), "new", "data")}
 	transfertest.Fill(t, from)
 	want, archive := transfertest.Describe(t, from), exported(t, from).Bytes()

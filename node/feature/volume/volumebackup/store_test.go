@@ -195,7 +195,7 @@ func TestVolumesThatStopTheSameServiceAreGrouped(t *testing.T) {
 	}
 }
 
-func TestParseTime(t *testing.T) {
+func TestParseTimeAcceptsLocalDatesAndTimes(t *testing.T) {
 	now := time.Date(2026, 5, 17, 20, 0, 0, 0, time.FixedZone("", 7200))
 	for text, want := range map[string]string{
 		"14:03:20": "2026-05-17T12:03:20Z", "14:03": "2026-05-17T12:03:00Z", "2026-05-01": "2026-05-01T21:59:59Z",

@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/node/host/release"
 )
 
-func TestRepack(t *testing.T) {
+func TestRepackReproducesOriginalTarball(t *testing.T) {
 	files := Files{"piccolo": []byte("binary"), InfoFile: []byte("version=v1.2\narch=arm64\ntime=1000\n")}
 	m := release.Manifest{Version: "v1.2", Time: time.Unix(1000, 0), Tarballs: map[string]release.Tarball{}}
 	if err := Tarball(t.TempDir(), &m, "arm64", files, gzip.DefaultCompression); err != nil {
