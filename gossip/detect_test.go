@@ -27,7 +27,7 @@ var faults = map[string]func(*cluster, *node){
 	"deaf":   func(c *cluster, n *node) { c.oneWay(n, false) },
 }
 
-// oneWay cuts what a node says, or what it hears.
+// oneWay drops what a node sends, or what it receives.
 func (c *cluster) oneWay(n *node, says bool) {
 	for _, o := range c.nodes {
 		if o != n && says {

@@ -78,7 +78,7 @@ type detour struct{ *gossiptest.Host }
 
 func (detour) Interface(netip.Addr) gossip.Interface { return gossip.Interface{Down: true} }
 
-// A node that hears others has a say, whatever its cable looks like.
+// A node that receives from others counts as an observer, whatever its link state.
 func TestAnotherWayThanTheCable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 0)

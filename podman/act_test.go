@@ -203,7 +203,7 @@ func TestExecEndsWithItsWriter(t *testing.T) {
 	typed, keyboard := io.Pipe()
 	defer keyboard.Close()
 	go func() { _, _ = keyboard.Write([]byte("hello")) }()
-	broken := errors.New("nobody reads any more")
+	broken := errors.New("the reader is closed")
 	_, err := e.Exec(t.Context(), id, podman.ExecOptions{Command: []string{"/app", "cat"}, Stdin: typed, Stdout: writerFunc(func([]byte) (int, error) { return 0, broken })})
 	if !errors.Is(err, broken) {
 		t.Errorf("a writer that fails: %v, want its error", err)

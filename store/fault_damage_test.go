@@ -104,7 +104,7 @@ func TestRandomDamageIsDetectedOrHarmless(t *testing.T) {
 		case strings.HasPrefix(result, "result: other <nil>"):
 			d.wantWrites(t, out)
 		default:
-			t.Errorf("%s: neither well nor damaged\n%s", d.name, out)
+			t.Errorf("%s: want an intact store or ErrDamaged, got:\n%s", d.name, out)
 		}
 		if !t.Failed() {
 			os.RemoveAll(filepath.Dir(d.dir))

@@ -12,7 +12,7 @@ import (
 )
 
 // A leader whose disk is full hands leadership to a member that
-// has space, and everybody else goes on writing.
+// has space, and the other members keep writing.
 func TestFullLeaderTransfersLeadership(t *testing.T) {
 	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)

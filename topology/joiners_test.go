@@ -13,9 +13,9 @@ import (
 
 const seatLimit = 10 * time.Minute
 
-// Whatever boards are promoted and never take their seat, and
+// Whatever boards are promoted and never become members, and
 // whatever fails meanwhile, none is waited for without end, none that votes loses
-// its seat, and none that had no chance is given up early.
+// its membership, and none that had no chance is given up early.
 func TestJoinersAreNotAwaitedForever(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := newModelCluster(t)
@@ -39,7 +39,7 @@ func TestJoinersAreNotAwaitedForever(t *testing.T) {
 			since, calm := calmSince[late.ID]
 			switch {
 			case isVoter(b) || b.started || !isMaster(b):
-				t.Fatalf("%s has its seat and is given up", late.Name)
+				t.Fatalf("%s is a member and is given up", late.Name)
 			case !calm || c.now-since < seatLimit:
 				t.Fatalf("%s is given up early", late.Name)
 			}

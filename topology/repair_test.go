@@ -133,7 +133,7 @@ func (c *modelCluster) board(id string) *modelBoard {
 	return c.boards[i]
 }
 
-// progress is what goes on by itself: nodes take the role of their record, seats
+// progress is what goes on by itself: nodes take the role of their record, memberships
 // and votes where etcd allows it. It reports whether anything did.
 func (c *modelCluster) progress() bool {
 	missing := c.count(func(b *modelBoard) bool { return isVoter(b) && b.down }) > 0
@@ -183,7 +183,7 @@ func (c *modelCluster) replaced(t *rapid.T, b *modelBoard) {
 	lost := c.now - b.downAt
 	switch {
 	case !isMaster(b) || !b.down:
-		t.Fatalf("%+v loses its seat", b)
+		t.Fatalf("%+v loses its membership", b)
 	case !c.skewed && lost < replaceAfter:
 		t.Fatalf("%s is replaced after %s", b.record.Name, lost)
 	case lost < replaceAfter && c.now-c.led < replaceAfter/10:

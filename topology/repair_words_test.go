@@ -45,7 +45,7 @@ func TestLossesAreTimedAcrossLeadersAndClockSteps(t *testing.T) {
 }
 
 // standing is a node of an example: its name; M or s for its role; v, s, j or -
-// for its seat; how long it is lost; whether it is eligible.
+// for its membership; how long it is lost; whether it is eligible.
 func standing(name, role, seat string, lost time.Duration, labels ...string) topology.Standing {
 	n := topology.Standing{Node: topology.Node{ID: "n-" + name, Name: name, Role: topology.RoleSub, Status: topology.StatusReady, Labels: map[string]string{}}}
 	if role == "M" {
@@ -68,7 +68,7 @@ func TestRepairExplainsEachDecision(t *testing.T) {
 	cLost, cGone := standing("c", "M", "v", 3*m), standing("c", "M", "v", 12*m)
 	s, big, plain := standing("s", "s", "-", 0, e), standing("big", "s", "-", 0, e), standing("p", "s", "-", 0)
 	big.Resources.Memory = 4096
-	ill := standing("ill", "s", "-", 5*m, e)
+	notReady := standing("ill", "s", "-", 5*m, e)
 	weak := big
 	weak.Degraded = true
 	resting := cGone
@@ -89,7 +89,7 @@ func TestRepairExplainsEachDecision(t *testing.T) {
 		"time left":                  {3, []topology.Standing{a, b, cLost, s}, topology.RepairWait, "c", "c has been lost for 3m: s will replace it in 7m unless it comes back"},
 		"time left, no candidate":    {3, []topology.Standing{a, b, cLost, plain}, topology.RepairWait, "c", "no other node is eligible to replace it in 7m: run `piccolo node label NODE piccolo.io/master-eligible=true`"},
 		"due":                        {3, []topology.Standing{a, b, cGone, s, big}, topology.RepairReplace, "c", "c has been lost for 12m: big is replacing it"},
-		"due, no candidate":          {3, []topology.Standing{a, b, cGone, plain, ill}, topology.RepairStuck, "", "no other node is eligible to replace it (ill is NotReady): run `piccolo node label"},
+		"due, no candidate":          {3, []topology.Standing{a, b, cGone, plain, notReady}, topology.RepairStuck, "", "no other node is eligible to replace it (ill is NotReady): run `piccolo node label"},
 		"due, a standby is there":    {3, []topology.Standing{a, b, cGone, standing("d", "M", "s", 0)}, topology.RepairReplace, "c", "it is being demoted"},
 		"due, and another is silent": {5, []topology.Standing{a, silent, cGone, standing("d", "M", "v", 0), standing("e", "M", "v", 0), s, big}, topology.RepairWait, "", "while b is also unreachable"},
 		"two of five, one spare":     {5, []topology.Standing{a, b, cGone, standing("d", "M", "v", 11*m), standing("e", "M", "v", 0), s}, topology.RepairStuck, "", "too few other nodes are eligible to replace it"},

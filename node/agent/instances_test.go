@@ -139,13 +139,13 @@ func TestInvalidInstancesChangeNothing(t *testing.T) {
 	b.waitConfirm(3, "duplicate instance")
 	b.edit(func() {
 		if last := b.applied[len(b.applied)-1]; last.Revision != 3 {
-			t.Errorf("obeyed: %+v", last)
+			t.Errorf("last applied plan = %+v, want revision 3", last)
 		}
 	})
 }
 
 // TestLeaseWaitsForThePlan: an exclusive instance that the masters may have given
-// away is not started by their answer, but once the plan is obeyed that they hold.
+// away is not started by their answer, but once the node has applied their plan.
 func TestLeaseWaitsForThePlan(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)

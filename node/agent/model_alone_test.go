@@ -22,7 +22,7 @@ const (
 	modelUnnoticed = time.Minute
 )
 
-// modelAlone is what a node that no master hears has to go by.
+// modelAlone is the state that a node relies on while it reaches no master.
 type modelAlone struct {
 	// started is when the daemon was, and ending: it is being ended in order.
 	started time.Time
@@ -139,7 +139,7 @@ func (w *modelWorld) offer(epoch workload.Epoch, p workload.Plan) error {
 	return w.run.AcceptFromNeighbour(epoch, p, w.run.opts.Now())
 }
 
-// undoes reports whether a plan undoes silently what the obeyed one has: the masters
+// undoes reports whether a plan undoes silently what the applied one has: the masters
 // that made it had lost that. The caller holds mu, and not the master's.
 func (w *modelWorld) undoes(p workload.Plan) bool {
 	return w.master.epochOf(p.Revision).Gaps.Lost(w.applied.Revision) && p.Supersedes < w.applied.Revision &&
@@ -166,7 +166,7 @@ func (w *modelWorld) compareContest() {
 	own, contested := w.applied.Revision, w.undoes(newest)
 	w.mu.Unlock()
 	if contested != (s.Contested == newest.Revision) || s.PlanRevision != own {
-		w.fail("the masters have plan %d, the node obeys %d; contested %v: %+v", newest.Revision, own, contested, s)
+		w.fail("the masters have plan %d, the node has applied %d; contested %v: %+v", newest.Revision, own, contested, s)
 	}
 }
 

@@ -152,7 +152,7 @@ func (w *modelWorld) neighbour() {
 	err := w.offer(epoch, offered)
 	w.note("a neighbour has plan %d: %v", offered.Revision, err)
 	if newer != (err == nil) || !newer && !full && !errors.Is(err, ErrNotNewer) && !errors.Is(err, topology.ErrSuperseded) {
-		w.fail("plan %d from a neighbour of a node that is %s and obeys %d: %v", offered.Revision, s.Mode, s.PlanRevision, err)
+		w.fail("plan %d from a neighbour of a node that is %s and has applied %d: %v", offered.Revision, s.Mode, s.PlanRevision, err)
 	}
 }
 

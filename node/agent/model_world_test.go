@@ -38,12 +38,12 @@ type modelWorld struct {
 	clockSet bool
 	applied  workload.Plan
 	// starting: the daemon has not taken up its kept plan yet. damaged: the newest kept
-	// one is; fallback: the one before is not; older: what is obeyed is that, or
+	// one is; fallback: the one before is not; older: what is applied is that, or
 	// nothing.
 	starting, damaged, fallback, older bool
 	// offered: a neighbour offers a plan at this moment.
 	offered bool
-	// planned are the obeyed plan's instances, and wanted those of them that are to
+	// planned are the applied plan's instances, and wanted those of them that are to
 	// run, each since when.
 	planned, wanted map[string]time.Time
 	// stops are those made on the machine itself; true: while no master was reached.
@@ -230,7 +230,7 @@ func (w *modelWorld) apply(gone chan struct{}, p workload.Plan) error {
 		return nil
 	default:
 	}
-	w.note("obeys %d: %s", p.Revision, modelNames(p.Instances))
+	w.note("applies %d: %s", p.Revision, modelNames(p.Instances))
 	w.master.mu.Lock()
 	_, known := w.master.plans[p.Revision]
 	w.master.mu.Unlock()
@@ -252,7 +252,7 @@ func (w *modelWorld) apply(gone chan struct{}, p workload.Plan) error {
 	w.want()
 	w.mu.Unlock()
 	if !known || undone || p.Revision < before {
-		w.fail("plan %d is obeyed after %d; made by a master: %v, undoes what the masters have lost: %v", p.Revision, before, known, undone)
+		w.fail("plan %d is applied after %d; made by a master: %v, undoes what the masters have lost: %v", p.Revision, before, known, undone)
 	}
 	return nil
 }
@@ -321,7 +321,7 @@ func (w *modelWorld) judge(op, name string) {
 	}
 }
 
-// hasSlot reports whether the obeyed plan has something in the place of a container.
+// hasSlot reports whether the applied plan has something in the place of a container.
 // What an older plan does not have is left alone. The caller holds mu.
 func (w *modelWorld) hasSlot(name string) bool {
 	return slices.ContainsFunc(w.applied.Instances, func(i workload.Instance) bool {

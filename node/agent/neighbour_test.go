@@ -119,7 +119,7 @@ func TestNewerPlanFromNeighborIsApplied(t *testing.T) {
 		"another node's": b.AcceptFromNeighbour(first, foreign, time.Now()),
 	} {
 		if err == nil || b.Status().PlanRevision != 3 {
-			t.Errorf("%s is obeyed: %v", what, err)
+			t.Errorf("%s: error = %v, want a rejection that keeps plan 3", what, err)
 		}
 	}
 	signed := time.Now().Add(-time.Minute)

@@ -106,7 +106,7 @@ func TestRefusedPlanKeepsTheDamageRecord(t *testing.T) {
 			<-b.work.Listed()
 			b.edit(func() { b.refuse = errors.New("cannot do that") })
 			if err := b.AcceptFromNeighbour(workload.FirstEpoch(), *plan(4, "info"), time.Now()); err == nil {
-				t.Error("it is obeyed")
+				t.Error("AcceptFromNeighbour = nil, want an error for a plan that cannot be applied")
 			}
 			b.edit(func() { b.refuse = nil })
 			stop()

@@ -54,7 +54,7 @@ func TestPlanIsSavedBeforeItIsApplied(t *testing.T) {
 	b.atApply = func(p workload.Plan) {
 		onDisk, err := cache.Load[workload.Plan](b.disk, planName)
 		if err != nil || onDisk.Value.Revision != p.Revision {
-			t.Errorf("plan %d is obeyed, and on disk is %d: %v", p.Revision, onDisk.Value.Revision, err)
+			t.Errorf("plan %d is applied, and on disk is %d: %v", p.Revision, onDisk.Value.Revision, err)
 		}
 	}
 	b.online()
@@ -62,7 +62,7 @@ func TestPlanIsSavedBeforeItIsApplied(t *testing.T) {
 	b.waitConfirm(4, "")
 	b.edit(func() {
 		if len(b.applied) != 2 || b.applied[0].Revision != 3 || b.applied[1].LogLevel != "debug" {
-			t.Errorf("obeyed: %+v", b.applied)
+			t.Errorf("applied plans = %+v, want revision 3, then one with log level debug", b.applied)
 		}
 	})
 }
@@ -156,9 +156,9 @@ func (b *board) plans(t *testing.T, plans ...*workload.Plan) {
 	}
 }
 
-func (b *board) waitObeyed(revision int64) {
+func (b *board) waitApplied(revision int64) {
 	b.t.Helper()
-	eventually(b.t, "obeyed plan", func() string {
+	eventually(b.t, "applied plan", func() string {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		if n := len(b.applied); n == 0 || b.applied[n-1].Revision != revision {
@@ -179,7 +179,7 @@ func TestNodeStartsWithDamagedPlan(t *testing.T) {
 		said := map[string]string{}
 		b.node.onEvent = func(kind, message string) { b.edit(func() { said[kind] = message }) }
 		b.start()
-		b.waitObeyed(2)
+		b.waitApplied(2)
 		const trouble = "the latest saved plan is damaged: using revision 2, which may be outdated, until a master sends the latest; containers not in it are left unchanged"
 		if s := b.Status(); s.PlanTrouble != trouble || s.PlanRevision != 2 {
 			t.Errorf("status = %+v, want revision 2 and PlanTrouble %q", s, trouble)
@@ -194,7 +194,7 @@ func TestNodeStartsWithDamagedPlan(t *testing.T) {
 		})
 		b.master.edit(func(m *fakeMaster) { m.down = nil })
 		b.Retry()
-		b.waitObeyed(3)
+		b.waitApplied(3)
 		b.waitConfirm(3, "")
 		if s := b.Status(); s.PlanTrouble != "" || b.kept().Revision != 3 {
 			t.Errorf("with a master: %+v, kept %d", s, b.kept().Revision)
@@ -249,7 +249,7 @@ func TestNodeStartsWithDamagedPlan(t *testing.T) {
 		b.plans(t, plan(2, "info"), plan(3, "info"))
 		b.damage(planName, planName+".prev", viewName)
 		b.online()
-		b.waitObeyed(3) // from the master
+		b.waitApplied(3) // from the master
 	})
 	t.Run("of another node", func(t *testing.T) {
 		t.Parallel()
@@ -258,14 +258,14 @@ func TestNodeStartsWithDamagedPlan(t *testing.T) {
 		other.Node = "n-2"
 		b.plans(t, other)
 		b.online()
-		b.waitObeyed(3)
+		b.waitApplied(3)
 		b.edit(func() {
 			if len(b.applied) != 1 {
-				t.Errorf("obeyed: %+v", b.applied)
+				t.Errorf("applied plans = %+v, want exactly one", b.applied)
 			}
 		})
 	})
-	t.Run("it cannot be obeyed any more", func(t *testing.T) {
+	t.Run("it cannot be applied any more", func(t *testing.T) {
 		t.Parallel()
 		b := newBoard(t, nil)
 		b.plans(t, plan(3, "info"))

@@ -143,7 +143,7 @@ func TestReadinessBecomesConditionsAndAlerts(t *testing.T) {
 		t.Errorf("alert = %+v, want a dated error for data_disk with an ssh hint", raised[0])
 	}
 
-	// Figures that move are no change, and an alert keeps its time.
+	// Fluctuating metrics are not a change, and an alert keeps its time.
 	sent := 0
 	b.master.edit(func(m *fakeMaster) { sent = len(m.reports) })
 	full.Found, hot.Found = "98 % full", "82 °C"
@@ -152,11 +152,11 @@ func TestReadinessBecomesConditionsAndAlerts(t *testing.T) {
 	b.recheck()
 	b.master.edit(func(m *fakeMaster) {
 		if len(m.reports) != sent {
-			t.Errorf("moving figures were %d reports", len(m.reports)-sent)
+			t.Errorf("fluctuating metrics caused %d reports", len(m.reports)-sent)
 		}
 	})
 	if again := b.Alerts(); !again[0].RaisedAt.Equal(raised[0].RaisedAt) {
-		t.Error("an alert that stands was raised again")
+		t.Error("an active alert was raised again")
 	}
 
 	b.checker.set(fine)

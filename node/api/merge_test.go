@@ -339,7 +339,7 @@ func TestEmptyLogIsRequestedAgain(t *testing.T) {
 				if !errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("ended with %v, want DeadlineExceeded", err)
 				}
-				synctest.Wait() // whoever was asked has said so
+				synctest.Wait() // every request has been recorded
 				close(asked)
 				var got []string
 				for s := range asked {

@@ -71,7 +71,7 @@ func TestNetworkExplainsUnavailableEndpoints(t *testing.T) {
 }
 
 // TestAddressHolderWithoutAMaster: the address is with the first one that this node
-// hears, whatever the last plan says of them.
+// can reach, whatever the last plan says of them.
 func TestAddressHolderWithoutAMaster(t *testing.T) {
 	s := &Service{Options: Options{Knowledge: networked{}, Networking: networked{}}}
 	got, err := s.listAddresses(t.Context(), auth.Local("n-1", topology.RoleSub), op.None{})

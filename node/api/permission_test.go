@@ -190,8 +190,8 @@ func operations(f *cluster) []operation {
 	}
 }
 
-// TestDeniedRequestsChangeNothing asks for everything as everybody, on a master. Who may not has done nothing, and is
-// on record, unless it is a stranger: strangers must not be able to write to the flash.
+// TestDeniedRequestsChangeNothing sends every request as every principal to a master. A denial has no effect and is
+// audited, except for anonymous callers: they must not be able to write to the flash.
 func TestDeniedRequestsChangeNothing(t *testing.T) {
 	f, _ := startRunning(t)
 	for _, o := range operations(f) {

@@ -296,7 +296,7 @@ func TestSilentNodeOmitsOnlyItsOwnStats(t *testing.T) {
 	}
 	s.Figures = nil
 	if _, err := api.ListContainers.Run(t.Context(), s.Router, admin, api.ContainersQuery{Stats: true}); err != nil {
-		t.Errorf("without figures: %v", err)
+		t.Errorf("without metrics: %v", err)
 	}
 }
 

@@ -24,7 +24,7 @@ func TestDegradedNodeIsShown(t *testing.T) {
 		return l.String(), p.String()
 	}
 	if list, page := show(); strings.Contains(list+page, "egraded") || !strings.Contains(page, "wifi") {
-		t.Errorf("a well node:\n%s%s", list, page)
+		t.Errorf("a healthy node:\n%s%s", list, page)
 	}
 	n.Degraded = []topology.Link{{From: "board1", To: "board3"}}
 	list, page := show()

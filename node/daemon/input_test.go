@@ -94,7 +94,7 @@ func TestJoinRefusesInvalidInput(t *testing.T) {
 		"unknown token":   {token(forged.Reveal()), nil, "unknown join token"},
 		"URL":             {master("https://" + c.Init.API), topology.ErrInvalid, "HOST:PORT"},
 		"bad port":        {master("127.0.0.1:99999"), topology.ErrInvalid, "HOST:PORT"},
-		"nobody":          {master(closed.Addr().String()), nil, "refused"},
+		"closed port":     {master(closed.Addr().String()), nil, "refused"},
 		"speaks SSH":      {master(talker(t, "SSH-2.0-OpenSSH_9.2\r\n")), pki.ErrNotPiccolo, ""},
 		"another https":   {master(https.Listener.Addr().String()), pki.ErrNotPiccolo, ""},
 		"spaces":          {name("my board"), topology.ErrInvalid, "a-z"},

@@ -161,7 +161,7 @@ func TestLogsAndExec(t *testing.T) {
 	t.Run("exec", func(t *testing.T) { execution(t, conn, c.Node(1), web1) })
 	t.Run("exec over the sub's socket", func(t *testing.T) { execution(t, c.Node(1).API(), c.Node(1), web1) })
 	t.Run("bounds", func(t *testing.T) { streamBounds(t, c.Master().API(), c.Node(1), web1) }) // over TLS, one address has fewer connections
-	t.Run("a reader that stands still", func(t *testing.T) { stalled(t, conn, c.Node(1), web1) })
+	t.Run("a stalled reader", func(t *testing.T) { stalled(t, conn, c.Node(1), web1) })
 	t.Run("many containers on one board", func(t *testing.T) {
 		var want []string
 		for slot := streamproto.MaxLogSources; slot > 0; slot-- {

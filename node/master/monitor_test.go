@@ -130,7 +130,7 @@ func TestBrokenLinksRaiseOneAlert(t *testing.T) {
 	}
 }
 
-// Whoever cannot send says nothing of the others.
+// A master that cannot send has no evidence about other nodes.
 func TestOwnLinkDownBlamesNoOtherNode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)

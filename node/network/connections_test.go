@@ -186,6 +186,6 @@ func TestFirstStartStaysWithinConntrackBudget(t *testing.T) {
 	dumps()
 	k.runs = true
 	if n := dumps(); n != 1 {
-		t.Errorf("%d dumps at a start that a new daemon cannot tell from a restart, want 1", n)
+		t.Errorf("%d dumps at a start that a new daemon cannot distinguish from a restart, want 1", n)
 	}
 }

@@ -116,8 +116,8 @@ func TestOneWrongMasterOfThreeCannotMoveTheClock(t *testing.T) {
 	})
 }
 
-// A master whose clock is years ahead must not prove to anybody that these years
-// are over: when its clock is set right, everybody goes on.
+// A master whose clock is years ahead must not prove to any node that these years
+// are over: when its clock is corrected, all nodes keep working.
 func TestSigningWithADoubtedClock(t *testing.T) {
 	wall := built
 	clock, path := masterClock(t, &wall)
@@ -134,7 +134,7 @@ func TestSigningWithADoubtedClock(t *testing.T) {
 	if now := clock.Now(); now.Sub(wall).Abs() > time.Minute {
 		t.Errorf("the clock was set right, and it goes by %s", now)
 	}
-	// A node that hears the time of such a master is not led astray either.
+	// A node that receives the time of such a master is not misled either.
 	sub := newClock(t, wallAt(built))
 	if err := sub.Observe(built.AddDate(10, 0, 0), &x509.Certificate{NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter}); err != nil {
 		t.Fatal(err)

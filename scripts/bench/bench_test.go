@@ -97,7 +97,7 @@ func TestTableListsMeasurementsAndFailures(t *testing.T) {
 		}
 	}
 	if strings.Contains(got, "never") || strings.Contains(got, "and more") {
-		t.Errorf("the page tells of what was not measured:\n%s", got)
+		t.Errorf("the page reports what was not measured:\n%s", got)
 	}
 }
 

@@ -35,7 +35,7 @@ func startAnywhere(t testing.TB, l *lab.Lab) *cluster {
 	return c
 }
 
-// at waits until a board is Ready, and everybody asked knows it at its address.
+// at waits until a board is Ready, and every queried node knows it at its address.
 func (c *cluster) at(b *lab.Board, asked ...*lab.Board) {
 	c.t.Helper()
 	for _, from := range asked {

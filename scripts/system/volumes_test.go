@@ -28,7 +28,7 @@ const (
 )
 
 // TestVolumes moves, exports, imports and removes a named volume and a bind mount, from within the daemon's sandbox.
-// It uses Podman 4, which resets the owner of a new volume unless it is told not to.
+// It uses Podman 4, which resets the owner of a new volume by default.
 func TestVolumes(t *testing.T) {
 	t.Parallel()
 	f := &fleet{cluster: &cluster{Lab: lab.Up(t, 2, lab.Options{Base: "bookworm"}), t: t}}

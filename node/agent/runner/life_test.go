@@ -76,7 +76,7 @@ func TestSteadyRunResetsBackoff(t *testing.T) {
 	})
 }
 
-// TestRestartsAtOnce: one that ran well is back without a pause, unless its app asks for one.
+// TestRestartsAtOnce: a stable instance restarts without a delay, unless its app asks for one.
 func TestRestartsAtOnce(t *testing.T) {
 	run(t, func(r *rig) {
 		for _, id := range []string{"web", "slow"} {

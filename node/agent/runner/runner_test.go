@@ -388,7 +388,7 @@ func TestValidateRejectsDuplicateAndIncompleteInstances(t *testing.T) {
 	i := instance("web")
 	for _, bad := range [][]workload.Instance{{i, i}, {{ID: "x"}}} {
 		if Validate(bad) == nil {
-			t.Errorf("%+v is obeyed", bad)
+			t.Errorf("Validate(%+v) = nil, want an error", bad)
 		}
 	}
 }

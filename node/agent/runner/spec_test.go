@@ -100,7 +100,7 @@ func TestServiceHealthCheckOverridesImageCheck(t *testing.T) {
 		"the image's":   {nil, image, full("image", time.Minute, 5)},
 		"taken away":    {&workload.HealthCheck{Test: []string{"NONE"}}, image, nil},
 		"the file's":    {&workload.HealthCheck{Test: []string{"CMD", "file"}}, image, full("file", checkInterval, checkRetries)},
-		"figures alone": {&workload.HealthCheck{Retries: 9}, image, full("image", time.Minute, 9)},
+		"settings only": {&workload.HealthCheck{Retries: 9}, image, full("image", time.Minute, 9)},
 		"of nothing":    {&workload.HealthCheck{Retries: 9}, nil, nil},
 	} {
 		if diff := cmp.Diff(c.want, effective(c.spec, c.image)); diff != "" {

@@ -137,7 +137,7 @@ func TestExecRelaysIOAndExitCode(t *testing.T) {
 	select {
 	case err := <-ended:
 		if err == nil {
-			t.Error("it ended well")
+			t.Error("got no error, want one")
 		}
 	case <-time.After(testTimeout):
 		t.Error("it goes on without a credential")

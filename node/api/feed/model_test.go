@@ -144,7 +144,7 @@ func TestReaderEndsWithTheStateOfTheHub(t *testing.T) {
 				}
 			},
 		})
-		// At the end the reader comes back and hears all of it.
+		// At the end the reader reconnects and receives everything.
 		if r.sub != nil {
 			r.sub.Close()
 		}

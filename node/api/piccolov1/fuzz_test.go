@@ -89,7 +89,7 @@ func FuzzAdmission(f *testing.F) {
 				a.Plan = workload.Plan{} // a plan without revision is none
 			}
 			if a.Status == topology.StatusPending {
-				a.Keyring, a.View, a.Plan = workload.Keyring{}, workload.View{}, workload.Plan{} // nothing to obey
+				a.Keyring, a.View, a.Plan = workload.Keyring{}, workload.View{}, workload.Plan{} // nothing to apply
 			}
 			return a, err
 		})

@@ -127,8 +127,8 @@ func TestConnectionsPerAddressAreLimited(t *testing.T) {
 	})
 }
 
-// TestAnonymousConnectionsAreEvicted do not keep anybody out: the oldest makes room, and a
-// node's never does.
+// Anonymous connections cannot lock clients out: the oldest is evicted, and a
+// node's connection never is.
 func TestAnonymousConnectionsAreEvicted(t *testing.T) {
 	t.Parallel()
 	forBoth(t, func(t *testing.T, http2 bool) {

@@ -101,7 +101,7 @@ func TestFullDiskAndANewerEpoch(t *testing.T) {
 	}
 }
 
-// Masters that were about to give a seat and do not may be
+// Masters that were about to grant membership and do not may be
 // lost by now, and what is left here is what a recovery takes.
 func TestFailedRejoinKeepsTheStore(t *testing.T) {
 	t.Parallel()

@@ -125,7 +125,7 @@ func TestMissingNetworkIsReportedImmediately(t *testing.T) {
 }
 
 // A responder of this machine that asks the
-// group, as mDNS responders do, hears the answer in the group.
+// group, as mDNS responders do, receives the answer in the group.
 func TestAnswersAreMulticastOnceASecond(t *testing.T) {
 	wiretest.Wire(t)
 	m := sample()
@@ -218,7 +218,7 @@ func TestResponderIgnoresDirectAndOffLinkQueries(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = avahi.SetReadDeadline(time.Now().Add(runtest.Patience))
-	for from := net.Addr(nil); from == nil || from.String() != direct.LocalAddr().String(); { // it also hears the announcements
+	for from := net.Addr(nil); from == nil || from.String() != direct.LocalAddr().String(); { // it also receives the announcements
 		if _, from, err = avahi.ReadFrom(make([]byte, maxPacket)); err != nil {
 			t.Fatalf("the other responder did not get its query: %v", err)
 		}

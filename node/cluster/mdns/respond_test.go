@@ -84,7 +84,7 @@ func TestResponderAnswersOnlyWhatIsAsked(t *testing.T) {
 	}
 }
 
-// TestResponderIsNoAmplifier: however often it is asked, a network's group hears
+// TestResponderIsNoAmplifier: however often it is asked, a network's group receives
 // the same answer once a second, and single askers are answered with a bound.
 func TestResponderIsNoAmplifier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

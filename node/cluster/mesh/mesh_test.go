@@ -14,8 +14,8 @@ import (
 )
 
 // Another node sees this one at its new address although it held
-// it for alive at the old one, what was set goes along, and followers hear of
-// everybody again.
+// it for alive at the old one, what was set goes along, and followers are notified of
+// every member again.
 func TestMeshMovesToANewAddressWithItsState(t *testing.T) {
 	t.Parallel()
 	key := gossip.NewKey()

@@ -28,7 +28,7 @@ func TestMissedPlanArrivesFromANeighbor(t *testing.T) {
 		settle(time.Second)
 		in.edit(func() {
 			if late.revision != 41 {
-				t.Error("a plan of a neighbour is obeyed while there is a master")
+				t.Error("a plan of a neighbour is applied while there is a master")
 			}
 		})
 		stop() // the daemon ends, and keeps what it carries
@@ -37,16 +37,16 @@ func TestMissedPlanArrivesFromANeighbor(t *testing.T) {
 		in.cut()
 		settle(2 * time.Second)
 		in.edit(func() {
-			if !slices.Equal(late.obeyed, []int64{60}) || len(old.obeyed) != 0 {
-				t.Errorf("obeyed: %v and %v", late.obeyed, old.obeyed)
+			if !slices.Equal(late.applied, []int64{60}) || len(old.applied) != 0 {
+				t.Errorf("applied revisions = %v and %v, want [60] and none", late.applied, old.applied)
 			}
 		})
 		received := 0
 		in.edit(func() { received = late.received })
 		settle(time.Minute)
 		in.edit(func() {
-			if len(late.obeyed) != 1 || late.received-received > 6 {
-				t.Errorf("applied %v, and received %d messages in a quiet minute; want one plan and at most 6 messages", late.obeyed, late.received-received)
+			if len(late.applied) != 1 || late.received-received > 6 {
+				t.Errorf("applied %v, and received %d messages in a quiet minute; want one plan and at most 6 messages", late.applied, late.received-received)
 			}
 		})
 	})
@@ -153,14 +153,14 @@ func TestForeignAndOldPlansAreRefused(t *testing.T) {
 				defer n.run(t.Context())()
 				n.Receive(append([]byte{kindPlan}, bad...))
 				settle(time.Second)
-				if len(n.obeyed) != 0 {
-					t.Errorf("obeyed: %v", n.obeyed)
+				if len(n.applied) != 0 {
+					t.Errorf("applied revisions = %v, want none", n.applied)
 				}
 				n.epoch = 1
 				n.Receive(append([]byte{kindPlan}, good...))
 				settle(time.Second)
-				if !slices.Equal(n.obeyed, []int64{60}) {
-					t.Errorf("a good one after that: %v", n.obeyed)
+				if !slices.Equal(n.applied, []int64{60}) {
+					t.Errorf("applied revisions after a valid plan = %v, want [60]", n.applied)
 				}
 			})
 		})
@@ -186,8 +186,8 @@ func TestMasterWithoutMajorityRelaysItsPlans(t *testing.T) {
 		in.cut()
 		settle(2 * time.Second)
 		in.edit(func() {
-			if !slices.Equal(n.obeyed, []int64{60}) {
-				t.Errorf("obeyed: %v", n.obeyed)
+			if !slices.Equal(n.applied, []int64{60}) {
+				t.Errorf("applied revisions = %v, want [60]", n.applied)
 			}
 		})
 	})

@@ -74,7 +74,7 @@ type islander struct {
 	alone    bool
 	epoch    uint64
 	revision int64
-	obeyed   []int64
+	applied  []int64
 	received int
 }
 
@@ -140,7 +140,7 @@ func (n *islander) isAlone() (alone bool) {
 }
 
 func (n *islander) apply(epoch workload.Epoch, p workload.Plan, _ time.Time) error {
-	n.in.edit(func() { n.epoch, n.revision, n.obeyed = epoch.Number, p.Revision, append(n.obeyed, p.Revision) })
+	n.in.edit(func() { n.epoch, n.revision, n.applied = epoch.Number, p.Revision, append(n.applied, p.Revision) })
 	return nil
 }
 
@@ -171,7 +171,7 @@ func (n *islander) send(_ context.Context, node string, message []byte) error {
 	return nil
 }
 
-// cut takes the masters from everybody.
+// cut disconnects every node from the masters.
 func (in *island) cut() {
 	in.edit(func() {
 		in.masters = nil

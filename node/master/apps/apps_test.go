@@ -39,7 +39,7 @@ func TestOnlyChangesCreateRevisionsAndOldOnesArePruned(t *testing.T) {
 		left, _ := json.Marshal(c.Revisions("shop"))
 		t.Fatalf("the same is %d, changed %v: %s", app.Revision, changed, left)
 	}
-	// Whoever shows one to people may fill in what is empty.
+	// A caller that displays a revision may fill in its empty fields.
 	shown := c.Revisions("shop")[0]
 	shown.Services[0].Placement.Spread = []string{}
 	if app, changed := put("a:1"); changed {

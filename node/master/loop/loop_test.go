@@ -19,7 +19,7 @@ func TestEarlierReturnsTheShorterDelay(t *testing.T) {
 
 // Retry repeats a call only after a conflict, and a limited number of times.
 func TestRetryRepeatsOnlyConflicts(t *testing.T) {
-	faster := errors.New("somebody else was faster")
+	faster := errors.New("another writer was faster")
 	for want, errs := range map[int][]error{
 		1:     {nil},
 		3:     {faster, fmt.Errorf("write: %w", faster), nil},

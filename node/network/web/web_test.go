@@ -42,7 +42,7 @@ func through(t *testing.T, proxy, method, host, path string, body io.Reader) (*h
 		t.Fatal(err)
 	}
 	r.Host = host
-	r.Header.Set("X-Forwarded-For", "6.6.6.6") // anybody may write that
+	r.Header.Set("X-Forwarded-For", "6.6.6.6") // any client can set this header
 	answer, err := http.DefaultTransport.RoundTrip(r)
 	if err != nil {
 		t.Fatal(err)

@@ -66,7 +66,7 @@ func TestFailingRegistryAffectsOnlyItsServices(t *testing.T) {
 	s.wantStates(StateUnknown, StateCurrent)
 }
 
-func TestCheckAndPullObeyRetryAfter(t *testing.T) {
+func TestCheckAndPullRespectRetryAfter(t *testing.T) {
 	s := start(t)
 	s.refusal = &images.RetryError{Err: errors.New("rate limit exceeded"), After: time.Hour}
 	s.wantStates(StateUnknown, StateUnknown)
