@@ -79,7 +79,7 @@ type detour struct{ *gossiptest.Host }
 func (detour) Interface(netip.Addr) gossip.Interface { return gossip.Interface{Down: true} }
 
 // A node that receives from others counts as an observer, whatever its link state.
-func TestAnotherWayThanTheCable(t *testing.T) {
+func TestLossIsFoundOverAnotherLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 0)
 		for i := range 4 {

@@ -19,8 +19,8 @@ import (
 )
 
 var (
-	damageSeeds = flag.Int("damage.seeds", 25, "how many random damages TestRandomDamage tries")
-	damageFirst = flag.Uint64("damage.first", 0, "the first seed of TestRandomDamage")
+	damageSeeds = flag.Int("damage.seeds", 25, "how many random damages TestRandomDamageIsDetectedOrHarmless tries")
+	damageFirst = flag.Uint64("damage.first", 0, "the first seed of TestRandomDamageIsDetectedOrHarmless")
 )
 
 // spoils are ways in which a file can be damaged. Each is called with a file

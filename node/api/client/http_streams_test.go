@@ -137,7 +137,7 @@ func TestExecRelaysIOAndExitCode(t *testing.T) {
 	select {
 	case err := <-ended:
 		if err == nil {
-			t.Error("got no error, want one")
+			t.Error("ended without an error after the token was revoked, want one")
 		}
 	case <-time.After(testTimeout):
 		t.Error("it goes on without a credential")

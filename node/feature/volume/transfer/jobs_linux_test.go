@@ -81,7 +81,7 @@ func TestRoundTripAsRoot(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
-	TestRoundTrip(t)
+	TestImportRestoresExportAndKeepsOldData(t)
 }
 
 func TestSingleFileSurvivesARoundTrip(t *testing.T) {
