@@ -60,7 +60,7 @@ tests = $(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $
 dirs = $(shell dirname $(tagged) | sort -ru)
 only = -run '^($(subst $() ,|,$(call tests,$(tagged))))$$' $(dirs)
 
-.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo pictures test test-slow test-root test-race test-32bit test-lab test-compose test-boards test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life sim release proto clean
+.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo pictures test test-slow test-root test-race test-32bit test-lab test-compose test-boards test-long lint lint-tools bench bench-peers figures chaos chaos-data chaos-life sim release proto clean
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
@@ -164,6 +164,13 @@ bench: build bin/piccolo-arm64 ## Measure the performance targets, or the groups
 bench-peers: build ## Compare Piccolo with its last release, Swarm, and Nomad if it is on the PATH; writes bin/peers.json (root)
 	scripts/deps lab rootfs peers
 	go run ./scripts/bench peers -binary bin/piccolo -previous $$(scripts/lab/build piccolo 06cac941) -json bin/peers.json -only '$(ONLY)'
+
+figures: build ## Measure docs/benchmarks.json, and generate its page and the README's table; a second run resumes (root)
+	scripts/deps lab rootfs
+	{ scripts/lab/rootfs trixie && scripts/lab/rootfs firewalls && scripts/lab/images && scripts/lab/images real; } >/dev/null
+	go build -o bin/bench ./scripts/bench
+	sync
+	bin/bench publish -binary bin/piccolo
 
 chaos: build ## Inject random faults into a lab cluster for MINUTES; SEED=n repeats a run (root)
 	scripts/deps lab

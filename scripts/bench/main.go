@@ -73,6 +73,14 @@ func subcommand(args []string) (func(context.Context) error, error) {
 		p, err := parseBoards(args[1:], os.Stderr)
 		return func(ctx context.Context) error { return p.run(ctx, os.Stdin, os.Stdout) }, err
 	}
+	if len(args) > 0 && args[0] == "publish" {
+		o, err := parsePublish(args[1:], os.Stderr)
+		return func(ctx context.Context) error { return runPublish(ctx, o, os.Stderr) }, err
+	}
+	if len(args) == 1 && args[0] == "render" {
+		script, err := lab.Find()
+		return func(context.Context) error { return writePages(projectRoot(script)) }, err
+	}
 	o, err := parse(args, os.Stderr)
 	return func(ctx context.Context) error { return run(ctx, o, os.Stdout, os.Stderr) }, err
 }

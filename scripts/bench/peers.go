@@ -73,7 +73,7 @@ func parsePeers(args []string, talk io.Writer) (*comparison, error) {
 	f.IntVar(&p.rounds, "rounds", 5, "rounds, in each of which every system gets a new cluster")
 	f.IntVar(&o.runs, "runs", 0, "samples of each trial in a round, up to 30 (default: 1 to 4, depending on the trial)")
 	f.IntVar(&p.imageMB, "image-mb", 150, "size of the large image")
-	f.DurationVar(&o.settle, "settle", 11*time.Second, "wait between a deploy and a fault; the other waits are in proportion")
+	f.DurationVar(&o.settle, "settle", peerSettle, "wait between a deploy and a fault; the other waits are in proportion")
 	f.DurationVar(&o.window, "window", 10*time.Minute, "length of the idle and logging windows; that of the health checks is a tenth")
 	if err := f.Parse(args); err != nil {
 		return nil, err

@@ -22,6 +22,8 @@ import (
 const (
 	// peerLimit is the deadline for any event in a comparison.
 	peerLimit = 10 * time.Minute
+	// peerSettle is the default wait between a deploy and a fault.
+	peerSettle = 11 * time.Second
 	// probeInterval is the resolution of the short times, and scanInterval that of the times that count containers.
 	probeInterval = 10 * time.Millisecond
 	scanInterval  = 100 * time.Millisecond

@@ -140,12 +140,14 @@ func (s *session) say(format string, args ...any) {
 	fmt.Fprintf(s.talk, "%s bench: "+format+"\n", append([]any{time.Now().Format(time.TimeOnly)}, args...)...)
 }
 
+// fail records that something could not be measured.
+func (s *session) fail(name string, err error) {
+	s.say("%s: %v", name, err)
+	s.report.Failures = append(s.report.Failures, name+": "+err.Error())
+}
+
 // all measures every group in clusters of every size. A group that fails does not keep the others from running.
 func (s *session) all(ctx context.Context) {
-	fail := func(name string, err error) {
-		s.say("%s: %v", name, err)
-		s.report.Failures = append(s.report.Failures, name+": "+err.Error())
-	}
 	for _, p := range s.places() {
 		var todo []group
 		for _, g := range groups() {
@@ -156,8 +158,8 @@ func (s *session) all(ctx context.Context) {
 		if len(todo) == 0 || ctx.Err() != nil {
 			continue
 		}
-		if err := s.inCluster(ctx, p.shape, todo, fail); err != nil {
-			fail(fmt.Sprintf("cluster of %s", p.shape), err)
+		if err := s.inCluster(ctx, p.shape, todo); err != nil {
+			s.fail(fmt.Sprintf("cluster of %s", p.shape), err)
 		}
 	}
 }
@@ -194,7 +196,7 @@ func (s *session) places() (out []place) {
 	return out
 }
 
-func (s *session) inCluster(ctx context.Context, is shape, todo []group, fail func(string, error)) (err error) {
+func (s *session) inCluster(ctx context.Context, is shape, todo []group) (err error) {
 	s.say("a cluster of %s", is)
 	binary, err := s.binaryFor(ctx, is)
 	if err != nil {
@@ -216,7 +218,7 @@ func (s *session) inCluster(ctx context.Context, is shape, todo []group, fail fu
 		name := fmt.Sprintf("%s with %s", g.name, is)
 		s.say("%s (load %.1f)", name, lab.LoadAverage()[0])
 		if err := g.do(ctx, s, c); err != nil && ctx.Err() == nil {
-			fail(name, err)
+			s.fail(name, err)
 			if err := c.healthy(ctx); err != nil && ctx.Err() == nil {
 				return fmt.Errorf("the cluster does not recover after %s: %w", name, err)
 			}

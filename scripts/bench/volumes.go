@@ -19,7 +19,10 @@ const (
 	// protectedVolume is the definition of the database's volume.
 	protectedVolume = "{x-piccolo: {copies: 1, size: 512m, history: 1g}}"
 	// volumeRuns limits the samples of each fault, because every one is followed by a boot and a catch-up.
-	volumeRuns = 3
+	volumeRuns = 5
+
+	lostCommitsRow  = "protected volume: acknowledged commits lost"
+	secondWriterRow = "protected volume: commits by a second writer"
 )
 
 // volumes measures a cluster of one master and two subs.
@@ -28,14 +31,20 @@ type volumes struct{ *cluster }
 // measureVolumes takes the boards of a protected volume away, and measures bulk writes and backups.
 func measureVolumes(ctx context.Context, _ *session, c *cluster) error {
 	v := volumes{c}
-	if err := postgres.LoadImage(ctx, c.lab, c.lab.Hosts[1:]); err != nil {
-		return err
-	}
-	db := postgres.Database{Lab: c.lab, App: "protected"}
-	if err := db.Deploy(ctx, onSubs, protectedVolume); err != nil {
+	db, err := v.deployProtected(ctx)
+	if err != nil {
 		return err
 	}
 	return errors.Join(v.faults(ctx, db), v.threeDisks(ctx, db), v.backup(ctx))
+}
+
+// deployProtected starts PostgreSQL on a protected volume.
+func (v volumes) deployProtected(ctx context.Context) (postgres.Database, error) {
+	db := postgres.Database{Lab: v.lab, App: "protected"}
+	if err := postgres.LoadImage(ctx, v.lab, v.lab.Hosts[1:]); err != nil {
+		return db, err
+	}
+	return db, db.Deploy(ctx, onSubs, protectedVolume)
 }
 
 // add reports a figure with a single value.
@@ -111,8 +120,8 @@ func (v volumes) faults(ctx context.Context, db postgres.Database) error {
 	if err != nil {
 		return err
 	}
-	v.add("protected volume: acknowledged commits lost", "", atMost(0, "0"), float64(len(lost)), "of %d", len(commits))
-	v.add("protected volume: commits by a second writer", "", atMost(0, "0"), float64(len(postgres.Overlaps(commits))), "")
+	v.add(lostCommitsRow, "", atMost(0, "0"), float64(len(lost)), "of %d", len(commits))
+	v.add(secondWriterRow, "", atMost(0, "0"), float64(len(postgres.Overlaps(commits))), "")
 	return db.Check(ctx)
 }
 
