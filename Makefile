@@ -78,8 +78,11 @@ demo: build ## Run a cluster of NODES boards on this machine until Ctrl-C; TOPOL
 	scripts/deps lab rootfs demo
 	scripts/lab/demo $(NODES) $(TOPOLOGY)
 
-pictures: build ## Renew the console's pictures in docs/console from the demo (root)
+# The pictures show the version without a commit, so they have a binary of their own.
+pictures: export PICCOLO_BIN := $(CURDIR)/bin/pictures/piccolo
+pictures: ## Renew the console's pictures in docs/console from the demo (root)
 	scripts/deps lab rootfs demo browser
+	go build -ldflags '$(LDFLAGS) -X main.version=$(firstword $(subst +, ,$(VERSION)))' -o '$(PICCOLO_BIN)' .
 	$(LAB_TEST) -tags lab,long -timeout 1h -run '^TestPictures$$' ./scripts/console -pictures '$(CURDIR)/docs/console' -history $(or $(HISTORY),5m)
 
 test: ## Run the short tests of the core and of volumes, with real etcd, memberlist and gRPC

@@ -42,20 +42,23 @@ func TestPictures(t *testing.T) {
 	for _, board := range []string{"1", "2", "3"} {
 		do("exec", board, "--", "sh", "-c", ownLoad+daemonLoad)
 	}
-	c.must(lab.Sleep(t.Context(), *history))
+	do("exec", "1", "--", "piccolo", "image", "push", "--name", "localhost/busybox:1.37", "/root/real.tar")
 	b := c.browser()
 	b.signIn(do("exec", "1", "--", "cat", "/var/lib/piccolo/admin.token"))
 	dir := cmp.Or(*pictures, t.TempDir())
 
+	// The boards report this machine's CPU usage, so the browser's start must be over before the pictures that show it.
+	c.must(lab.Sleep(t.Context(), *history))
 	b.waitText("3 of 3", "1 of 1")
 	b.waitNoText("cpu_load")
 	b.picture(dir, "overview")
 
 	b.open("#/apps/iot")
 	b.waitService("db", "Running")
-	b.waitText("MiB")
+	b.waitText("MiB", "postgres:17", "mosquitto:2")
 	b.picture(dir, "services")
 
+	c.must(lab.Sleep(t.Context(), *history/5))
 	b.open("#/nodes/board2")
 	b.waitFor(`document.querySelector('.chart figcaption')?.innerText.includes('%')`)
 	b.picture(dir, "node")
@@ -104,7 +107,7 @@ const daemonLoad = " && nsenter -m -t $(systemctl show --value -p MainPID piccol
 
 const dashboardApp = `services:
   web:
-    image: localhost/real:1
+    image: localhost/busybox:1.37
     command: [busybox, httpd, -f, -h, /site]
     init: true
     environment:
