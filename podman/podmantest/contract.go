@@ -161,7 +161,7 @@ func (c *contract) notFound(t *testing.T) {
 		}
 	}
 	if _, err := c.e.Inspect(c.context(t), "nobody"); !errors.Is(err, podman.ErrNotFound) {
-		t.Errorf("inspecting nobody: error %v, want ErrNotFound", err)
+		t.Errorf("inspecting an unknown container: error %v, want ErrNotFound", err)
 	}
 }
 
@@ -266,7 +266,7 @@ func (c *contract) killed(t *testing.T) {
 		t.Errorf("the reason is %v, want one that matches ErrDown", s.Err)
 	}
 	// A question that the dying service had already accepted ends with a reset; the next one is plain.
-	s, _ = w.Until(t, "nobody to listen", func(s podman.Snapshot) bool { return errors.Is(s.Err, podman.ErrRefused) })
+	s, _ = w.Until(t, "a refused connection", func(s podman.Snapshot) bool { return errors.Is(s.Err, podman.ErrRefused) })
 	if got, _ := Find(s, id); !cmp.Equal(got, web, addresses()) {
 		t.Errorf("the last known container is lost: %s", cmp.Diff(web, got, addresses()))
 	}

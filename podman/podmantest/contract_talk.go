@@ -64,7 +64,7 @@ func (c *contract) logs(t *testing.T) {
 	}
 	discard := func(podman.LogLine) error { return nil }
 	if err := c.e.Logs(ctx, "nobody", podman.LogOptions{}, discard); !errors.Is(err, podman.ErrNotFound) {
-		t.Errorf("logs of nobody: %v, want ErrNotFound", err)
+		t.Errorf("logs of an unknown container: %v, want ErrNotFound", err)
 	}
 	mute := c.create(t, podman.Spec{Name: "mute", LogDriver: "none"})
 	c.startNow(t, mute)
@@ -131,7 +131,7 @@ func (c *contract) checks(t *testing.T) {
 	}
 	unknown := podman.Container{ID: "nobody"}
 	if _, err := checker.Healthcheck(ctx, unknown, test, time.Minute); !errors.Is(err, podman.ErrNotFound) {
-		t.Errorf("nobody: %v, want ErrNotFound", err)
+		t.Errorf("an unknown container: %v, want ErrNotFound", err)
 	}
 }
 
@@ -174,7 +174,7 @@ func (c *contract) execs(t *testing.T) {
 	run(podman.ExecOptions{Command: []string{"/nothing"}}, 127)
 	anyCommand := podman.ExecOptions{Command: []string{"x"}}
 	if _, err := c.e.Exec(ctx, "nobody", anyCommand); !errors.Is(err, podman.ErrNotFound) {
-		t.Errorf("in nobody: %v, want ErrNotFound", err)
+		t.Errorf("exec in an unknown container: %v, want ErrNotFound", err)
 	}
 	if _, err := c.e.Exec(ctx, id, podman.ExecOptions{}); !errors.Is(err, podman.ErrBadSpec) {
 		t.Errorf("no command: %v, want ErrBadSpec", err)

@@ -123,7 +123,7 @@ func (w *apiLoad) do(o op, b *board, call func(*client.HTTP, *op) error) {
 	w.h.add(o)
 }
 
-// nothingSent: there was nobody to take the call.
+// nothingSent reports whether the call reached no master.
 func nothingSent(err error) bool {
 	return errors.Is(err, lab.ErrOff) || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist)
 }

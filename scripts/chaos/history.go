@@ -113,7 +113,7 @@ func registers() porcupine.Model {
 
 // settle decides what can be known of the calls without an answer, all of one
 // key: every value is written once at most. One whose value was read has happened
-// before that reading ended. One whose value nobody has ever read is left out: a
+// before that reading ended. One whose value was never read is left out: a
 // history without it can be explained exactly when the whole one can, for it may
 // have happened just before another write, or never. (It may also be why a swap
 // was refused; so the model takes every refusal.)

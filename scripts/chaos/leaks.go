@@ -36,7 +36,7 @@ type leaks struct {
 
 func newLeaks() *leaks { return &leaks{first: map[string]figures{}, last: map[string]figures{}} }
 
-// look takes the figures of every board while nobody asks anything.
+// look measures every board while the clients are paused.
 func (l *leaks) look(ctx context.Context, c *cluster, w *apiLoad, r *report) error {
 	w.gate.Lock()
 	defer w.gate.Unlock()
@@ -68,7 +68,7 @@ func (l *leaks) look(ctx context.Context, c *cluster, w *apiLoad, r *report) err
 	return nil
 }
 
-// judge says whether somebody has grown since its first quiet point.
+// judge reports whether a board has grown since its first quiet point.
 func (l *leaks) judge(r *report) {
 	for name, last := range l.last {
 		first := l.first[name]

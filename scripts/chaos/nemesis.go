@@ -200,7 +200,7 @@ func (n *nemesis) await(ctx context.Context, kinds []string, heals []func(contex
 		n.r.violation("return", "not all nodes are Ready %s after %v ended: %v", returnLimit, kinds, err)
 		return errStuck
 	}
-	// Somebody may have been Ready only because nobody had noticed its fault yet.
+	// A node may have been Ready only because its fault was not detected yet.
 	if err := lab.Sleep(ctx, time.Second); err != nil {
 		return err
 	}

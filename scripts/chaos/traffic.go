@@ -40,7 +40,7 @@ services:
 	// again, as a browser does.
 	requestEvery = 100 * time.Millisecond
 	requestTime  = 3 * time.Second
-	// askPause without a request ends an outage: nobody has asked.
+	// askPause without a request ends an outage.
 	askPause = time.Second
 	// serveTime is how long it may take after the return of all boards until all lead to the shop.
 	serveTime = 30 * time.Second
@@ -73,7 +73,7 @@ func (q *requests) add(r request) {
 	q.made = append(q.made, r)
 }
 
-// judge notes each outage: what failed in a row, until the next one that was answered, or nobody asked for a while.
+// judge records each outage: a series of failed requests that ends with an answer or a pause.
 func (q *requests) judge(what string, r *report) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
