@@ -19,7 +19,7 @@ type caller struct {
 	at time.Time
 }
 
-func (t *transport) noteCaller(from net.Addr) {
+func (t *transport) rememberCaller(from net.Addr) {
 	tcp, ok := from.(*net.TCPAddr)
 	if !ok {
 		return

@@ -176,7 +176,7 @@ func (t *transport) acceptStreams() {
 			continue
 		}
 		pause = 0
-		t.noteCaller(c.RemoteAddr())
+		t.rememberCaller(c.RemoteAddr())
 		s, err := t.track(c)
 		if err != nil {
 			return

@@ -105,7 +105,7 @@ func (a *Commands) deploy(c *ucli.Context, conn *client.HTTP, files []string) er
 	}
 	edits := deploy.EditsOf(a.kept.Project, read, deliveries)
 	if c.Bool("dry-run") {
-		a.noteSkippedSteps(read)
+		a.addDryRunNotes(read)
 		return a.tryDeploy(c, conn, read, deliveries, edits)
 	}
 	a.baseline = readBaseline(c.Context, conn, read.App.Name, edits)
@@ -144,8 +144,8 @@ func (a *Commands) deploy(c *ucli.Context, conn *client.HTTP, files []string) er
 	return a.followChange(c, conn, d, a.printUnchanged)
 }
 
-// noteSkippedSteps notes the steps of a deploy that a dry run skips.
-func (a *Commands) noteSkippedSteps(read compose.Result) {
+// addDryRunNotes notes the steps of a deploy that a dry run skips.
+func (a *Commands) addDryRunNotes(read compose.Result) {
 	for _, b := range read.Builds {
 		a.remarks.note("the image of " + b.Service + " would be built first; " +
 			"if it changes, the running instances are replaced")
@@ -262,7 +262,7 @@ func (a *Commands) followChange(c *ucli.Context, conn *client.HTTP, d api.Deploy
 		case err != nil:
 			return err
 		case now.Value.Revision == d.Revision && v != workload.VerdictPending:
-			a.noteAnonymousVolumes(now.Value)
+			a.addAnonymousVolumeNotes(now.Value)
 			defer a.portWarnings(c.Context, conn, now.Value) // after the result
 			return unchanged(d, now.Value)
 		}
@@ -479,7 +479,7 @@ func (a *Commands) tryDeploy(
 	d.Summary = edits.Show(summaryOr(d.Summary, d.Diff))
 	a.warnings(d.Notes)
 	running, _ := conn.App(c.Context, app.Name) // a new app has no instances
-	a.noteAnonymousVolumes(api.AppDetail{Spec: app, Instances: running.Value.Instances})
+	a.addAnonymousVolumeNotes(api.AppDetail{Spec: app, Instances: running.Value.Instances})
 	if err := a.Print(d, func(w io.Writer) { a.dryRunPage(w, g, d) }); err != nil || len(d.Missing) == 0 {
 		return err
 	}

@@ -142,7 +142,7 @@ func (a *Commands) changeLines(w io.Writer, now api.AppDetail, succeeded bool) [
 // also collects the app's notes.
 func (a *Commands) appAfterChange(ctx context.Context, conn *client.HTTP, name string) api.AppDetail {
 	now, _ := conn.App(ctx, name) // the change has succeeded anyway
-	a.noteAnonymousVolumes(now.Value)
+	a.addAnonymousVolumeNotes(now.Value)
 	return now.Value
 }
 

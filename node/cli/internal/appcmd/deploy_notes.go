@@ -51,9 +51,9 @@ func (r *remarks) addFindings(findings []compose.Finding) {
 	}
 }
 
-// noteAnonymousVolumes turns the master's warnings about an app's anonymous volumes into notes. It adds the volumes
+// addAnonymousVolumeNotes turns the master's warnings about an app's anonymous volumes into notes. It adds the volumes
 // that the images declare, which are known only once the containers exist. It does nothing outside a deploy.
-func (a *Commands) noteAnonymousVolumes(app api.AppDetail) {
+func (a *Commands) addAnonymousVolumeNotes(app api.AppDetail) {
 	r := a.remarks
 	if r == nil {
 		return

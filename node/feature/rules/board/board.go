@@ -194,7 +194,7 @@ func (b *board) apply(ctx context.Context, p workload.Plan) {
 		}
 	}
 	b.findDeparted(old)
-	b.settleAbandoned()
+	b.failAbandonedRuns()
 	b.signals.Set(subscriptions)
 }
 

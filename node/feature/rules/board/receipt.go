@@ -110,8 +110,8 @@ func (b *board) accept(o order) *receipt {
 	return r
 }
 
-// settle passes the outcome to the callers that wait for it.
-func (b *board) settle(r *receipt, result outcome) {
+// recordOutcome stores the outcome, and passes it to the callers that wait for it.
+func (b *board) recordOutcome(r *receipt, result outcome) {
 	r.Outcome = &result
 	if r.Order.ID != "" {
 		b.saveReceipts()
@@ -129,13 +129,13 @@ func (b *board) inherited(ref Ref) *receipt {
 	return nil
 }
 
-// settleAbandoned fails the runs of an earlier daemon that this one has not taken over: the commands of exec rules, and
-// jobs that have left the plan.
-func (b *board) settleAbandoned() {
+// failAbandonedRuns fails the runs of an earlier daemon that this one has not taken over: the commands of exec rules,
+// and jobs that have left the plan.
+func (b *board) failAbandonedRuns() {
 	for _, r := range b.receipts {
 		if !r.ended() && !r.supervised {
 			run := workload.RuleRun{Error: "interrupted when the node or its daemon went down"}
-			b.settle(r, outcome{RuleRun: run, Served: r.Order.Slots})
+			b.recordOutcome(r, outcome{RuleRun: run, Served: r.Order.Slots})
 		}
 	}
 }

@@ -126,7 +126,7 @@ func (b *board) end(e *entry, run outcome, manual *receipt) {
 		b.finish(e, run.RuleRun)
 	}
 	if manual != nil {
-		b.settle(manual, run)
+		b.recordOutcome(manual, run)
 	}
 }
 
