@@ -274,19 +274,21 @@ func (a *Session) LoginCommand() Command {
 func (a *Session) login(c *ucli.Context) error {
 	server := c.Args().First()
 	if !strings.Contains(server, "://") && CheckMaster(server) == nil { // the form that `piccolo join` accepts
-		if master := strings.Trim(server, "[]"); strings.Count(master, ":") > 1 && !strings.HasPrefix(server, "[") {
+		bareIPv6 := strings.Count(server, ":") > 1 && !strings.HasPrefix(server, "[")
+		if bareIPv6 {
 			server = "[" + server + "]"
 		}
 		server = "https://" + server
 	}
-	if u, err := url.Parse(server); err != nil || u.Scheme != "https" || settings.CheckServer(server) != nil {
+	u, err := url.Parse(server)
+	if err != nil || u.Scheme != "https" || settings.CheckServer(server) != nil {
 		return api.Invalidf("invalid server %q", topology.Shorten(server)).
 			WithHint("use an address such as https://10.0.0.1:7443")
 	}
 	server = withPort(server)
 	if c.IsSet("context") {
 		name := c.String("context")
-		if err := topology.ValidateName(name); err != nil || name == localContext {
+		if topology.ValidateName(name) != nil || name == localContext {
 			return api.Invalidf("flag --context: invalid context name %q", topology.Shorten(name)).
 				WithHint("use a-z, 0-9 and '-'")
 		}
@@ -359,7 +361,8 @@ func (a *Session) saveLogin(name string, s SavedContext) error {
 	if err != nil {
 		return err
 	}
-	if s.Name = name; s.Name == "" {
+	s.Name = name
+	if s.Name == "" {
 		s.Name = FreeName(cs, s)
 	}
 	cs.Put(s)

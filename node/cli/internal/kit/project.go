@@ -63,7 +63,8 @@ func ProjectFlags(deploy bool) []ucli.Flag {
 func LeadingFlag(args []string) (string, int) {
 	typed, value, hasValue := strings.Cut(strings.TrimLeft(args[0], "-"), "=")
 	for _, f := range ProjectFlags(true) {
-		switch long := "--" + f.Names()[0] + "="; {
+		long := "--" + f.Names()[0] + "="
+		switch {
 		case !slices.Contains(f.Names(), typed):
 		case hasValue:
 			return long + value, 1
@@ -101,7 +102,9 @@ func (a *Session) FindProject(c *ucli.Context) error {
 		o.Stdin = nil
 	}
 	var err error
-	if a.Project.Identity, err = compose.Identify(o); err != nil && (a.Project.Explicit || c.IsSet("env-file")) {
+	a.Project.Identity, err = compose.Identify(o)
+	required := a.Project.Explicit || c.IsSet("env-file")
+	if err != nil && required {
 		return api.Invalidf("%w", err)
 	}
 	if err := topology.ValidateName(a.Project.App); err != nil && a.Project.Explicit {
@@ -127,16 +130,19 @@ func (a *Session) nameDirectoryApp(c *ucli.Context, missing error) error {
 // FindService resolves the name of a service without its app. The project's services and container names take
 // precedence if they are deployed; otherwise, exactly one app must have the service.
 func (a *Session) FindService(ctx context.Context, conn *client.HTTP, name string) (app, service string, err error) {
-	if service = a.Project.Services[name]; service == "" && a.Project.Explicit {
+	service = a.Project.Services[name]
+	if service == "" && a.Project.Explicit {
 		service = name
 	}
 	if service != "" {
 		// appWith reports the error.
-		if apps, _ := appsWith(ctx, conn, service); a.Project.Explicit || slices.Contains(apps, a.Project.App) {
+		apps, _ := appsWith(ctx, conn, service)
+		if a.Project.Explicit || slices.Contains(apps, a.Project.App) {
 			return a.Project.App, service, nil
 		}
 	}
-	if app, err = appWith(ctx, conn, name); service != "" && NotFound(err) {
+	app, err = appWith(ctx, conn, name)
+	if service != "" && NotFound(err) {
 		err = api.NotFoundf("service %s of app %s is not deployed", service, a.Project.App).
 			WithHint("run `piccolo up %s` first", service)
 	}

@@ -259,7 +259,8 @@ func (s *Service) findPlainData(ctx context.Context, g group) (dataNode string, 
 		if !u.Exists || u.Empty {
 			continue
 		}
-		if dataNode = cmp.Or(dataNode, node); dataNode != node {
+		dataNode = cmp.Or(dataNode, node)
+		if dataNode != node {
 			return "", data, api.Conflictf("the volumes of %s are on different nodes", g.label()).
 				WithHint("move them to one with `piccolo volume move`")
 		}
@@ -313,7 +314,8 @@ func (s *Service) plainDataNode(app workload.App, d workload.Data) (string, erro
 	}
 
 	// No service has used the data yet, but a host path may already exist on the node of a pinned service.
-	if pin := app.Service(d.Services[0]).Placement.Node; d.Path != "" && pin != "" {
+	pin := app.Service(d.Services[0]).Placement.Node
+	if d.Path != "" && pin != "" {
 		n, err := s.h.Cluster.Node(pin)
 		return n.ID, err
 	}
@@ -417,7 +419,8 @@ func (s *Service) nodesForCopies(ctx context.Context, g group, r Record, n int) 
 	if cause, ok := errors.AsType[*api.Error](err); ok {
 		tooFew.Hint = cmp.Or(cause.Hint, tooFew.Hint)
 	}
-	if err = cmp.Or(err, topology.Understood(s.h.Cluster.Nodes(), workload.FeatureFormat, "copies")); err != nil {
+	err = cmp.Or(err, topology.Understood(s.h.Cluster.Nodes(), workload.FeatureFormat, "copies"))
+	if err != nil {
 		tooFew.Message += ": " + strings.TrimSuffix(err.Error(), " ("+tooFew.Hint+")")
 	}
 	unused := func(id string) bool { return !slices.Contains(found, id) && !slices.Contains(r.Nodes(), id) }

@@ -178,7 +178,9 @@ func (p *pass) provisionGroup(g group) {
 	if missing > 0 {
 		p.try(g.app, g.label(), "add a copy of", func() error { return p.addCopies(g, r, missing) })
 	}
-	if s := f.Nodes[r.Writer].Status; s.NearlyFull && s.Capacity == r.Size && r.Settings.Quota == 0 {
+	status := f.Nodes[r.Writer].Status
+	needsRoom := status.NearlyFull && status.Capacity == r.Size
+	if needsRoom && r.Settings.Quota == 0 {
 		p.try(g.app, g.label(), "grow", func() error { return p.grow(r) })
 	}
 
@@ -275,7 +277,8 @@ func (p *pass) replaceCopiesOfUnused(r Record) {
 			if !fits {
 				continue
 			}
-			if refusal = p.checkRoom(p.ctx, n.ID, r.footprint()); refusal == nil {
+			refusal = p.checkRoom(p.ctx, n.ID, r.footprint())
+			if refusal == nil {
 				return p.addCopiesOn(r, n.ID)
 			}
 		}
@@ -313,7 +316,8 @@ func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
 	v, _ := r.Volume(d.Key)
 	writer := p.Status(r.Writer, r.ID)
 	wantsCopies := d.Protection.Copies != nil
-	switch done := p.leaving[v.Dir]; {
+	done := p.leaving[v.Dir]
+	switch {
 	case len(done) > 0: // the background copy has finished
 		delete(p.leaving, v.Dir)
 		return <-done
@@ -399,7 +403,8 @@ func (p *pass) createFromProject(
 
 // setAside renames the original of a converted volume, so that nothing mistakes it for current data.
 func (p *pass) setAside(v Volume, app workload.App, d workload.Data) error {
-	if _, err := p.h.Cluster.Node(v.Origin); v.From == "" || err != nil {
+	_, err := p.h.Cluster.Node(v.Origin)
+	if v.From == "" || err != nil {
 		return nil
 	}
 	if err := p.places.Set(p.ctx, v.Origin, d); err != nil { // lists it

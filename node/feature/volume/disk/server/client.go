@@ -151,13 +151,15 @@ func (c *Client) superviseService(ctx context.Context, disks []Disk, start func(
 		switch {
 		case ctx.Err() != nil:
 		case idle:
-			if err = Stop(context.WithoutCancel(ctx), c.opts.DataDir); err == nil {
+			err = Stop(context.WithoutCancel(ctx), c.opts.DataDir)
+			if err == nil {
 				return
 			}
 		case !outdated && exists(runDir) && time.Since(lastContact) < redialTime:
 			wake.Sleep(ctx, redialEvery)
 		default:
-			if err = c.install(context.WithoutCancel(ctx), outdated); err == nil && unanswered {
+			err = c.install(context.WithoutCancel(ctx), outdated)
+			if err == nil && unanswered {
 				err = fmt.Errorf("%s keeps exiting: see `journalctl --namespace piccolo -u %[1]s`", serviceName)
 			}
 			lastContact = time.Now()
@@ -202,7 +204,8 @@ func (c *Client) watch(ctx context.Context, disks []Disk, yield func(snapshot) b
 	replies, err := send(ctx, request{Op: opApply, Disks: disks})
 	for err == nil {
 		var s snapshot
-		if s, err = receive[snapshot](replies); err == nil && !yield(s) {
+		s, err = receive[snapshot](replies)
+		if err == nil && !yield(s) {
 			return
 		}
 	}
@@ -275,7 +278,8 @@ func (c *Client) report() {
 			s.Full = m.full
 		}
 		mountHasErrors := s.Mounted && m.mount.Errors
-		if d, damaged := readDamage(id, v); damaged || mountHasErrors {
+		d, damaged := readDamage(id, v)
+		if damaged || mountHasErrors {
 			s.Corrupt = true
 			s.Problem = cmp.Or(v.Status.Problem, d.Failure)
 		}
@@ -357,9 +361,11 @@ func (c *Client) nextStep(id string, m *mounter) (next step, mounted, gone bool)
 	if i := slices.IndexFunc(c.disks, func(d Disk) bool { return d.Record.ID == id }); i >= 0 {
 		dirs = c.disks[i].Dirs
 	}
-	if next = chooseStep(id, v, dirs, have, exists(MountDir(id))); next.Do == "" {
+	next = chooseStep(id, v, dirs, have, exists(MountDir(id)))
+	if next.Do == "" {
 		m.problem = ""
-		if gone = !known; gone {
+		gone = !known
+		if gone {
 			delete(c.mounters, id)
 		}
 	}
