@@ -152,7 +152,9 @@ func (a *app) complete(ctx context.Context, program *ucli.App, typed []string) {
 	case len(w.commands) > 0:
 		var names []string
 		for _, c := range w.commands {
-			names = append(names, c.Name)
+			if !c.Hidden {
+				names = append(names, c.Name)
+			}
 		}
 		a.offer(names)
 	default:
