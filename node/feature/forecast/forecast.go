@@ -170,7 +170,7 @@ func (s *server) addToStatus(p auth.Principal, status *api.Status) {
 		return
 	}
 	if f, err := s.current(); err == nil {
-		status.Forecast = f.Visible(p).Summary
+		status.Forecast = f.Visible(p).SummaryWithOutages(len(status.Down))
 	}
 }
 

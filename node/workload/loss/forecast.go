@@ -17,6 +17,8 @@ type Forecast struct {
 	Sites []Loss `json:"sites"`
 	// alone means that the cluster has one node.
 	alone bool
+	// allSurvive means that Summary names no weakness.
+	allSurvive bool
 }
 
 // Loss is the effect of losing one node or site. It lists only what is affected.

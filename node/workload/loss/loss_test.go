@@ -396,3 +396,24 @@ func BenchmarkTenNodesWith250Apps(b *testing.B) {
 		c.Nodes()
 	}
 }
+
+func TestServiceThatIsDownIsNoSurvivor(t *testing.T) {
+	for _, test := range []struct {
+		masters, down int
+		want          string
+	}{
+		{masters: 3, down: 0, want: "all services survive the loss of a node"},
+		{masters: 3, down: 1, want: "1 service is already down; all others survive the loss of a node"},
+		{masters: 3, down: 2, want: "2 services are already down; all others survive the loss of a node"},
+		{masters: 1, down: 1, want: "losing pi1 needs a person"},
+	} {
+		c := newCluster(t, 4, test.masters)
+		for n := range test.down {
+			c.deploy(fmt.Sprint("app", n), web("x-piccolo: {pin: pi4}"), "pi4")
+		}
+		c.board("pi4").Lost = true
+		if got := c.Nodes().SummaryWithOutages(test.down); got != test.want {
+			t.Errorf("%d masters, %d down: got %q, want %q", test.masters, test.down, got, test.want)
+		}
+	}
+}

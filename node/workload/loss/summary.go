@@ -140,5 +140,17 @@ func (f *Forecast) summarize() {
 	}
 	p.add(names[Behind], "the copy of %s is behind", "the copies of %s are behind")
 	p.add(names[Lost], "no copy and no backup: %s", "no copy and no backup: %s")
+	f.allSurvive = len(p) == 0
 	f.Summary = p.or("all services survive the loss of a node")
+}
+
+// SummaryWithOutages returns Summary for a cluster in which the given number of services is down. No further loss
+// affects those services, but they must not count as survivors.
+func (f Forecast) SummaryWithOutages(down int) string {
+	if down == 0 || !f.allSurvive {
+		return f.Summary
+	}
+	var p phrases
+	p.count(down, "service is already down", "services are already down")
+	return p[0] + "; all others survive the loss of a node"
 }
