@@ -7,7 +7,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/agent/runner"
@@ -133,10 +132,12 @@ func (m *manualRun) assign() map[string][]string {
 // add records a node's answer to an order for slots.
 func (m *manualRun) add(a answer[outcome], slots []string) {
 	namesSlots := len(a.value.Served)+len(a.value.Unstarted) > 0
-	busy := a.err != nil && strings.Contains(a.err.Error(), alreadyRunning)
 	switch {
 	case namesSlots:
-	case a.refused && !busy, a.value.Error == runner.NotStarted:
+	case a.value.Busy:
+		a.err = busyError(a.value.Error)
+		a.value.Served = m.slots[a.node]
+	case a.refused && !legacyBusy(a.err), legacyUnstarted(a.value):
 		a.value.Unstarted = m.slots[a.node]
 	default:
 		a.value.Served = m.slots[a.node]

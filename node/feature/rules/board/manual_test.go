@@ -1,6 +1,9 @@
 package board
 
 import (
+	"bytes"
+	"context"
+	"encoding/json"
 	"errors"
 	"maps"
 	"slices"
@@ -39,6 +42,9 @@ func answerOf(node string, slots []string) answer[outcome] {
 	case "stopped":
 		a.err, a.refused = api.Conflictf("stopped"), true
 	case "busy":
+		a.value.Busy = true
+		a.value.Error = "occupied"
+	case "format4busy":
 		a.err, a.refused = api.Conflictf("it is already running on busy"), true
 	case "breaks":
 		a.err = api.Interruptedf("cut off")
@@ -81,7 +87,8 @@ func TestManualRunServesEachSlotOnce(t *testing.T) {
 		{"format4leaves/1 b/1", "format4leaves/1 b/1", ""},
 		{"stopped/1 lacks/1 b/1", "stopped/1 lacks/1 b/1", ""},
 		{"a/1 lacks/2", "a/1+lacks/2", ""},
-		{"busy/1 b/1", "busy/1", "it is already running on busy"},
+		{"busy/1 b/1", "busy/1", "occupied (wait for the run to end)"},
+		{"format4busy/1 b/1", "format4busy/1", "it is already running on busy"},
 		{"fails/1 b/1", "fails/1", "exited"},
 		{"breaks/1 b/1", "breaks/1", "cut off"},
 		{"a/1 breaks/2", "a/1+breaks/2", "cut off"},
@@ -133,9 +140,22 @@ func TestResumedRunStartsOnlyWhatCannotHaveRun(t *testing.T) {
 
 func TestMovingJobThatFinishesItsRunIsBusy(t *testing.T) {
 	e := &entry{Ref: Ref{App: "shop", Service: "job", Name: "run"}, running: true, suspended: stopped}
-	b := &board{entries: []*entry{e}}
-	if _, err := b.runnable(e.Ref); err == nil || !strings.Contains(err.Error(), alreadyRunning) {
-		t.Errorf("got %v, want an error with %q", err, alreadyRunning)
+	b := &board{entries: []*entry{e}, calls: make(chan func(context.Context))}
+	send := func(o order) (result outcome, err error) {
+		go func() { (<-b.calls)(t.Context()) }()
+		request, _ := json.Marshal(o)
+		var reply bytes.Buffer
+		if err := b.serveRun(t.Context(), request, &reply); err != nil {
+			return result, err
+		}
+		err = json.Unmarshal(reply.Bytes(), &result)
+		return result, err
+	}
+	if got, err := send(order{Ref: e.Ref, ID: "id"}); err != nil || !got.Busy {
+		t.Errorf("with an ID: got %+v and %v, want a busy outcome", got, err)
+	}
+	if _, err := send(order{Ref: e.Ref}); !legacyBusy(err) || api.Classify(err).Kind != api.KindConflict {
+		t.Errorf("without an ID: got %v, want the conflict that format 4 returns", err)
 	}
 }
 

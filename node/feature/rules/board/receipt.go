@@ -35,6 +35,8 @@ type outcome struct {
 	// so that another node may run them. Nodes before format 5 send neither.
 	Served    []string `json:"served,omitempty"`
 	Unstarted []string `json:"unstarted,omitempty"`
+	// Busy means that the node has refused an order with an ID, because it is running the rule. Error is the refusal.
+	Busy bool `json:"busy,omitempty"`
 }
 
 // receipt records that the node has accepted an order. It outlasts the connection, the daemon and the job's stay on the

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -24,9 +25,15 @@ const (
 	keptRuns, failureLines = 10, 3
 	// frequent is the interval below which runs cause no events and no writes, except for a failure or recovery.
 	frequent = time.Hour
-	// alreadyRunning is part of the refusal of a busy node. Masters recognize it, so it must not change.
-	alreadyRunning = "is already running on"
 )
+
+// errBusy is the cause of a busyError.
+var errBusy = errors.New("the rule is running")
+
+// busyError returns the refusal of a node that is already running a rule.
+func busyError(message string) error {
+	return &api.Error{Kind: api.KindConflict, Message: message, Hint: "wait for the run to end", Err: errBusy}
+}
 
 // start performs a rule's action in the background. resume is the Requested time of a run that an earlier daemon
 // started, or zero. manual is nil unless a user has requested the run.
@@ -212,8 +219,15 @@ func (b *board) serveRun(ctx context.Context, request json.RawMessage, s io.Read
 	var accepted *receipt
 	var refusal error
 	start := func(ctx context.Context) { accepted, refusal = b.runNow(ctx, o) }
-	if err := b.do(ctx, start); err != nil || refusal != nil {
-		return cmp.Or(err, refusal)
+	if err := b.do(ctx, start); err != nil {
+		return err
+	}
+	if errors.Is(refusal, errBusy) && o.ID != "" { // an error would reach the master without its cause
+		run := workload.RuleRun{Error: api.Classify(refusal).Message}
+		return json.NewEncoder(s).Encode(outcome{RuleRun: run, Busy: true})
+	}
+	if refusal != nil {
+		return refusal
 	}
 	result, err := accepted.wait(ctx)
 	if err != nil {
@@ -264,7 +278,7 @@ func (b *board) runnable(ref Ref) (*entry, error) {
 		return nil, api.Invalidf("rule %s only follows its condition", e).
 			WithHint("set its signals with `piccolo signal set`")
 	case b.busy(e): // also if it is suspended: a moving job finishes its run, and its new node must not begin another
-		return nil, api.Conflictf("rule %s %s %s", e, alreadyRunning, b.plan.Name).WithHint("wait for the run to end")
+		return nil, busyError(fmt.Sprintf("rule %s is already running on %s", e, b.plan.Name))
 	case e.rule == nil, e.suspended != "":
 		return nil, api.Conflictf("cannot run rule %s: %s", e, e.status().Problem).
 			WithHint("run `piccolo app show %s` for details", e.App)
