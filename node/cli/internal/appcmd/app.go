@@ -255,7 +255,7 @@ func (a *Commands) appPage(w io.Writer, d api.AppDetail) {
 		fmt.Fprintf(w, "  last healthy revision: %d\n", d.Running)
 	}
 	if d.Reason != "" {
-		fmt.Fprintf(w, "  %s\n", display.Sanitize(withoutInstanceReasons(d)))
+		fmt.Fprintf(w, "  %s\n", display.Sanitize(BriefReason(d)))
 	}
 	for _, line := range d.Log {
 		fmt.Fprintf(w, "    %s\n", display.Sanitize(line))
