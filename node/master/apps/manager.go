@@ -250,22 +250,28 @@ func (m *Manager) Run(ctx context.Context) error {
 				m.opts.Watchers.Publish(kind, key, value)
 			}
 		}
+		publishRemovals := func(kind string) {
+			for key := range published {
+				if key[0] == kind && now[key] == nil {
+					m.opts.Watchers.Publish(kind, key[1], nil)
+				}
+			}
+		}
 		instances := m.Instances("")
 		at := m.opts.Now()
+		apps := m.describeAll(instances)
+		// The instances come first: a watcher that stops at an app's verdict must have seen what led to it.
+		for _, i := range instances {
+			publish("instance", i.Node+"/"+i.ID, i)
+		}
+		publishRemovals("instance")
 		again := time.Duration(0)
-		for _, a := range m.describeAll(instances) {
+		for _, a := range apps {
 			publish("app", a.Name, a)
 			_, left := a.Judge(instances, at)
 			again = loop.Earlier(again, left)
 		}
-		for _, i := range instances {
-			publish("instance", i.Node+"/"+i.ID, i)
-		}
-		for key := range published {
-			if now[key] == nil {
-				m.opts.Watchers.Publish(key[0], key[1], nil)
-			}
-		}
+		publishRemovals("app")
 		published = now
 		if !loop.Wait(ctx, m.statusChanged, again) {
 			return nil
