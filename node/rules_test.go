@@ -495,14 +495,24 @@ var readsWording = []string{
 	"node/alerting/message.go", "node/cli/internal/daemonlog/loglimit.go", "node/workload/compose/finding.go",
 }
 
+// readsErrors lists the further code that may search the text of an error, which comes from a library or the system.
+var readsErrors = []string{
+	"node/agent/hostpath/guard.go", "node/cluster/masterconn/links.go", "node/feature/volume/transfer/jobs_linux.go",
+	"node/network/kernel.go", "node/workload/rule/schedule.go", "store/call.go", "node/cli/internal/kit/contexts.go",
+	// This only removes the text of a sentinel from what is displayed.
+	"node/cli/internal/kit/errors.go",
+}
+
 var (
 	proseName      = regexp.MustCompile(`^(\w*Reason|Message|Down|Stalled|Plain|reason|message|why)$`)
 	stringsMatcher = regexp.MustCompile(`^(Contains|HasPrefix|HasSuffix|Cut|Index|LastIndex|Fields|Split|Count|EqualFold)`)
+	stringsRemover = regexp.MustCompile(`^strings\.(Replace|TrimPrefix|TrimSuffix)`)
 	regexpMatcher  = regexp.MustCompile(`^(Match|Find|ReplaceAll)\w*String`)
 )
 
-// wordingMatches returns the calls that search a message or reason, or a variable that is a copy of one.
-func wordingMatches(root ast.Node) (calls []*ast.CallExpr) {
+// wordingMatches returns the calls that search a message or reason, or a variable that is a copy of one, and those
+// that cut one out of another text. With errorsToo, the text of an error counts as a message.
+func wordingMatches(root ast.Node, errorsToo bool) (calls []*ast.CallExpr) {
 	copies := map[string]bool{}
 	var prose func(ast.Expr) bool
 	prose = func(e ast.Expr) bool {
@@ -514,6 +524,9 @@ func wordingMatches(root ast.Node) (calls []*ast.CallExpr) {
 		case *ast.BinaryExpr:
 			return prose(e.X) || prose(e.Y)
 		case *ast.CallExpr:
+			if f, ok := e.Fun.(*ast.SelectorExpr); ok && f.Sel.Name == "Error" && len(e.Args) == 0 {
+				return errorsToo
+			}
 			return len(e.Args) == 1 && prose(e.Args[0])
 		}
 		return false
@@ -529,6 +542,9 @@ func wordingMatches(root ast.Node) (calls []*ast.CallExpr) {
 				}
 			}
 		case *ast.CallExpr:
+			if len(n.Args) > 1 && prose(n.Args[1]) && stringsRemover.MatchString(types.ExprString(n.Fun)) {
+				calls = append(calls, n)
+			}
 			if f, ok := n.Fun.(*ast.SelectorExpr); ok && slices.ContainsFunc(n.Args, prose) {
 				from, _ := f.X.(*ast.Ident)
 				if from.String() == "strings" && stringsMatcher.MatchString(f.Sel.Name) || regexpMatcher.MatchString(f.Sel.Name) {
@@ -546,7 +562,7 @@ func TestDecisionsUseFields(t *testing.T) {
 		if s.test || forTests(s.dir) || below(s.dir, "scripts") || path.Base(s.name) == "legacy.go" || belowAny(s.name, readsWording) {
 			continue
 		}
-		for _, call := range wordingMatches(s.file) {
+		for _, call := range wordingMatches(s.file, !belowAny(s.name, readsErrors)) {
 			t.Errorf("%s depends on a message's wording: use a field, such as a workload.ReasonCode", s.files.Position(call.Pos()))
 		}
 	}
@@ -554,13 +570,15 @@ func TestDecisionsUseFields(t *testing.T) {
 		`strings.HasPrefix(app.Reason, "update ")`:               1,
 		`strings.Contains(strings.ToLower(s.ModeReason), "use")`: 1,
 		`func() { m := e.Message; pattern.FindString(m) }`:       1,
+		`strings.Contains(a.err.Error(), busy)`:                  1,
+		`strings.TrimSuffix(summary, ": "+i.Reason)`:             1,
 		`strings.Contains(app.Name, "-")`:                        0,
 	} {
 		e, err := parser.ParseExpr(code)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := len(wordingMatches(e)); got != want {
+		if got := len(wordingMatches(e, true)); got != want {
 			t.Errorf("%s: got %d matches, want %d", code, got, want)
 		}
 	}
