@@ -184,6 +184,7 @@ func (a *Agent) acceptKnownPlan(p keptPlan) (applied bool) {
 }
 
 func (a *Agent) saveAndApply(p keptPlan) error {
+	a.work.Expect(p.Instances)
 	if _, err := cache.Save(a.opts.Cache, planName, p); err != nil {
 		return fmt.Errorf("save plan %d: %w", p.Revision, err)
 	}

@@ -193,6 +193,8 @@ type inbox struct {
 	older    bool // the plan is stale
 	snapshot *podman.Snapshot
 	acked    *lease
+	// expected holds the argument of Expect.
+	expected []workload.Instance
 	// answered is the send time of the latest heartbeat that a master answered.
 	answered time.Duration
 	// suspended and again hold local stop and restart requests.
@@ -253,6 +255,25 @@ func (w *Runner) Apply(instances []workload.Instance, older bool) {
 		in.plan = slices.Clone(instances)
 		in.planned = true
 		in.older = older
+	})
+}
+
+// Expect announces the instances of a plan that is still being saved. If one is new, Podman's service, which exits when
+// idle, starts in the meantime. Nothing changes before Apply.
+func (w *Runner) Expect(instances []workload.Instance) {
+	w.changed(func(in *inbox) { in.expected = slices.Clone(instances) })
+}
+
+// wakePodman sends Podman a cheap query if one of the expected instances is new.
+func (w *Runner) wakePodman(expected []workload.Instance) {
+	isNew := func(i workload.Instance) bool { return w.units[i.ID] == nil }
+	if !w.up || !slices.ContainsFunc(expected, isNew) {
+		return
+	}
+	w.operations.Go(func() {
+		ctx, cancel := context.WithTimeout(w.ctx, operationTimeout)
+		defer cancel()
+		_, _ = w.opts.Podman.Networks(ctx) // the instance's own requests report a failure
 	})
 }
 
@@ -430,6 +451,7 @@ func (w *Runner) read() {
 	if in.planned && in.snapshot == nil && w.up {
 		w.assign(false)
 	}
+	w.wakePodman(in.expected)
 	if in.networks {
 		for _, u := range w.order {
 			u.routed = time.Time{} // so that restoreRoutes sets them again
