@@ -172,7 +172,7 @@ func (d *Dir) Clear(keep ...string) error {
 			return fmt.Errorf("clear data directory: %w", err)
 		}
 	}
-	return nil
+	return disk.SyncDir(d.path)
 }
 
 // DropSecrets removes the files that only a master may hold. A sub calls it at every start, in case a power failure

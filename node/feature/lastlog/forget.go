@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -143,7 +144,7 @@ func (m *memory) forget(_ context.Context, request json.RawMessage, s io.ReadWri
 	entries, _ := os.ReadDir(f.dir) // it may not exist yet
 	for _, e := range entries {
 		if unwanted(e.Name(), "") {
-			err = errors.Join(err, os.Remove(filepath.Join(f.dir, e.Name())))
+			err = errors.Join(err, os.Remove(filepath.Join(f.dir, e.Name())), disk.SyncDir(f.dir))
 		}
 	}
 	if err != nil {

@@ -1,10 +1,14 @@
 package volume
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
@@ -32,5 +36,15 @@ func TestRemoveLeftoverByItsFormerName(t *testing.T) {
 	c.WantError(err, api.KindConflict, "belongs to another app")
 	if list, err := c.server.removable(ctx, RemoveRequest{Volume: "old/db-data"}); len(list) != 1 || list[0].Name != name {
 		t.Errorf("got %v, %v", list, err)
+	}
+}
+
+func TestRemovalOfAPodmanVolumeFailsIfItCannotBeSynced(t *testing.T) {
+	c := startShop(t, workload.Protection{})
+	b := c.boards[c.Main.ID]
+	c.Must(os.Symlink("volumes", filepath.Join(b.volumes, "volumes"))) // a loop, which cannot be opened
+	err := transfer.On(c.server.Host, b.ID).Remove(t.Context(), transfer.Place{Volume: "piccolo-old-db"})
+	if err == nil || !strings.Contains(err.Error(), "symbolic links") {
+		t.Errorf("got %v, want the error of the sync", err)
 	}
 }

@@ -18,7 +18,6 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/disk"
-	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
@@ -141,15 +140,12 @@ func withNext(list, next runner.Anonymous) runner.Anonymous {
 }
 
 func (k *keeper) remove(ctx context.Context, volume string) error {
-	if err := k.Podman.RemoveVolume(ctx, volume); errors.Is(err, podman.ErrInUse) {
+	if err := transfer.RemoveVolume(ctx, k.Node, volume); errors.Is(err, podman.ErrInUse) {
 		return api.Conflictf("a container still uses the volume").WithHint("try again when it has been removed")
 	} else if err != nil {
 		return err
 	}
-	// A power cut can undo Podman's removal. Without its record, no command could list or delete the volume again.
-	if err := machine.Settle(ctx, k.PodmanRoot); err != nil {
-		return err
-	}
+	// The record goes last: without it, no command could list or delete the volume.
 	return k.Runner.ChangeAnonymous(func(list runner.Anonymous) runner.Anonymous {
 		return slices.DeleteFunc(list, func(v runner.AnonymousVolume) bool { return v.Name == volume })
 	})

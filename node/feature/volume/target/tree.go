@@ -177,22 +177,31 @@ func (d directory) rename(_ context.Context, from, to string) error {
 	// Sync every directory up to the root, because any of them may be new.
 	for dir := to; dir != "."; {
 		dir = path.Dir(dir)
-		f, err := disk.OpenIn(d.Root, dir, os.O_RDONLY, 0)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(f.Sync(), f.Close()); err != nil {
+		if err := d.sync(dir); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+func (d directory) sync(dir string) error {
+	f, err := disk.OpenIn(d.Root, dir, os.O_RDONLY, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
 func (d directory) open(_ context.Context, name string) (io.ReadCloser, error) {
 	return disk.OpenIn(d.Root, name, os.O_RDONLY, 0)
 }
 
-func (d directory) remove(_ context.Context, name string) error { return d.Remove(name) }
+func (d directory) remove(_ context.Context, name string) error {
+	if err := d.Remove(name); err != nil {
+		return err
+	}
+	return d.sync(path.Dir(name))
+}
 
 func (d directory) readDir(_ context.Context, name string) ([]fs.FileInfo, error) {
 	f, err := disk.OpenIn(d.Root, name, os.O_RDONLY, 0)

@@ -116,14 +116,14 @@ func (j job) change(ctx context.Context, path string, in io.Reader) (kept string
 	case doDiscard:
 		return "", cmp.Or(os.RemoveAll(staging), os.RemoveAll(staging+stagedRecordSuffix))
 	case doRemoveOld:
-		return "", removeAll(path, slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix)))
+		return "", removeDurably(path, slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix)))
 	case doRemove:
 		paths := slices.Concat(
 			siblings(path, newSuffix),
 			siblings(path, oldSuffix),
 			[]string{path + recordSuffix, path},
 		)
-		return "", removeAll(path, paths)
+		return "", removeDurably(path, paths)
 	}
 	return "", api.Invalidf("unknown job %.40q", j.Do)
 }
@@ -147,6 +147,14 @@ func isMountPoint(path string) bool {
 	var st unix.Statx_t
 	err := unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, 0, &st)
 	return err == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
+}
+
+// removeDurably is like removeAll, but a power cut cannot undo it. The paths must be in the directory of place.
+func removeDurably(place string, paths []string) error {
+	if err := removeAll(place, paths); err != nil {
+		return err
+	}
+	return disk.SyncDir(filepath.Dir(place))
 }
 
 // removeAll deletes paths. It renames each one first, so that an interruption leaves no partial copy under its name.

@@ -6,6 +6,7 @@ import (
 	"compress/gzip"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -17,6 +18,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"piccolo.io/piccolo/node/feature/volume/transfer/transfertest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -295,4 +297,15 @@ func FuzzExtract(f *testing.F) {
 			t.Fatalf("outside:\n%s\nbefore:\n%s", after, before)
 		}
 	})
+}
+
+func TestRemovalsAreSynced(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "data")
+	must(t, os.Mkdir(path, 0o700), os.Mkdir(keptName(path), 0o700))
+	for _, j := range []job{{Do: doRemoveOld}, {Do: doRemove}} {
+		runtest.WantSync(t, fmt.Sprint("the job ", j.Do), func() error {
+			_, err := j.change(t.Context(), path, nil)
+			return err
+		})
+	}
 }

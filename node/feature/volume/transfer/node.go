@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 )
@@ -136,7 +137,7 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 
 	volume := j.Place.Volume
 	if j.Do == doRemove && volume != "" { // the replaced contents are in the volume's directory too
-		return r, n.Podman.RemoveVolume(ctx, volume)
+		return r, RemoveVolume(ctx, n.Node, volume)
 	}
 	path, err := n.find(ctx, j.Place)
 	if err == nil && path == "" && j.Do == doStage {
@@ -180,6 +181,15 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 	source := &source{Reader: in}
 	r, err = runPrivileged(ctx, n.Program, j, source, out)
 	return r, cmp.Or(source.failed(), err)
+}
+
+// RemoveVolume deletes a Podman volume on this node, so that a power cut cannot bring it back.
+func RemoveVolume(ctx context.Context, n *feature.Node, name string) error {
+	if err := n.Podman.RemoveVolume(ctx, name); err != nil {
+		return err
+	}
+	// The volumes may be on another disk than Podman's database.
+	return machine.Settle(ctx, n.PodmanRoot, filepath.Join(n.PodmanRoot, "volumes"))
 }
 
 // find returns the path of a place's files without symlinks, or "" if there is no such Podman volume.
