@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -190,4 +191,24 @@ func distinctTime(t *testing.T) time.Time {
 		return ""
 	})
 	return at
+}
+
+func TestAwaitStartIgnoresTheInstanceOnALostFormerWriter(t *testing.T) {
+	c, former, writer := startProtected(t)
+	former.Lose()
+	c.awaitDisk("on its new writer", func(r disk.Record) bool { return r.Writer == writer.ID })
+	c.Skip(time.Minute) // the former writer is no longer expected back
+
+	ctx := op.WithProgress(t.Context(), func(p op.Progress) {
+		if p.Text != "starting the services" {
+			t.Errorf("got the step %q, want only the wait for the services", p.Text)
+		}
+	})
+	c.server.places.AwaitStart(ctx, []string{ref})
+
+	instances := c.server.Status().Instances("shop")
+	runs := func(i workload.InstanceStatus) bool { return i.Node == writer.ID && i.State == workload.StateRunning }
+	if !slices.ContainsFunc(instances, runs) {
+		t.Errorf("got the instances %+v, want one running on %s", instances, writer.Name)
+	}
 }

@@ -51,6 +51,10 @@ func New(h *feature.Host, places *place.Service) *Service {
 	s := &Service{h: h, places: places, leaving: map[string]chan error{}, records: feature.Open[Record](h, records.Kind{
 		Prefix: "disks", Tag: "disk", Noun: "protected volume", List: "piccolo volume ls", Format: 2, Limit: maxDisks,
 	})}
+	places.Writer = func(key string) string {
+		r, _ := s.Of(key) // zero for a plain volume
+		return r.Writer
+	}
 	h.Homes(s.homes)
 	h.Homes(s.failureHomes)
 	h.PlanWith(name, func(instances map[string][]workload.Instance) func(string) any {

@@ -137,6 +137,15 @@ func (s *Service) mayBecomeReady(i workload.InstanceStatus) bool {
 	return n.Status != topology.StatusMaintenance
 }
 
+// recordedNode returns the ID of the node to which the masters have assigned a volume, or "".
+func (s *Service) recordedNode(v Volume) string {
+	if v.Protection.Copies != nil {
+		return s.Writer(v.Key)
+	}
+	l, _ := s.Location(v.Key) // zero unless it was moved or restored
+	return l.Node
+}
+
 // unready returns the instances that should run on a volume, but are not ready.
 func (s *Service) unready(v Volume) []workload.InstanceStatus {
 	apps := s.h.Apps()
@@ -147,16 +156,16 @@ func (s *Service) unready(v Volume) []workload.InstanceStatus {
 	}
 	var unready []workload.InstanceStatus
 	all := s.h.Status().Instances(v.App)
-	l, located := s.Location(v.Key)
+	home := s.recordedNode(v)
 	for _, i := range all {
-		restoredElsewhere := located && v.Protection.Copies == nil && i.Node != l.Node
+		restoredElsewhere := home != "" && i.Node != home
 		if i.State == workload.StateLost && restoredElsewhere {
-			replaces := func(o workload.InstanceStatus) bool { return o.Service == i.Service && o.Node == l.Node }
+			replaces := func(o workload.InstanceStatus) bool { return o.Service == i.Service && o.Node == home }
 			if slices.ContainsFunc(all, replaces) {
 				continue
 			}
 			// Its replacement is about to be placed.
-			i.Node = l.Node
+			i.Node = home
 			i.Failures = 0
 		}
 		service := apps[at].Service(i.Service)

@@ -53,6 +53,8 @@ type Location struct {
 type Service struct {
 	// RestoreHint explains how to restore data from its backup, or returns "" if it has none. Package volumebackup sets it.
 	RestoreHint func(workload.Data) string
+	// Writer returns the ID of the writer of the protected data with a Data.Key, or "". Package disk sets it.
+	Writer func(key string) string
 
 	h         *feature.Host
 	locations *records.Set[Location]
@@ -70,6 +72,7 @@ func ServeNode(n *feature.Node) {
 func New(h *feature.Host) *Service {
 	s := &Service{
 		RestoreHint: func(workload.Data) string { return "" },
+		Writer:      func(string) string { return "" },
 
 		h: h, downloads: downloads{all: map[string]*download{}},
 		locations: feature.Open[Location](h, records.Kind{
