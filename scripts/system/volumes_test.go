@@ -89,7 +89,7 @@ func TestVolumes(t *testing.T) {
 		}
 	}
 	c.piccolo(one, ok(), "app rm notes --yes")
-	c.shows(one, "volume ls", `- +- +board2 +piccolo-notes-data +- `, `- +- +board2 +/srv/notes/files`)
+	c.shows(one, "volume ls", `notes +data +board2 +piccolo-notes-data +- .*no app defines it`, `- +- +board2 +/srv/notes/files`)
 	c.Eventually(ready, "the container is gone and the volume can be removed", func() error {
 		_, err := one.TryExec(t.Context(), "piccolo", "volume", "rm", "piccolo-notes-data", "--yes")
 		return err

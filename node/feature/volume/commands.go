@@ -30,7 +30,7 @@ func Commands() []op.Command {
 		Examples: []string{"piccolo volume ls", "piccolo volume move shop/pgdata board-3"},
 	}, {
 		Path: "volume ls", Args: "[APP]", Usage: "list the volumes of apps and the nodes that store them", Stale: true,
-		Help: "A volume without an app is left over from a removed app. " +
+		Help: "A volume that no app defines is usually left over from a removed app. " +
 			"Run `piccolo volume rm NAME` to delete its files. " +
 			"`piccolo volume restore` gives the old copy of an anonymous volume back to its service.",
 		Examples: []string{"piccolo volume ls", "piccolo volume ls shop", "piccolo volume ls -o json"},
@@ -84,10 +84,12 @@ func Copies(ctx context.Context, c op.Doer, q VolumeQuery) ([]VolumeCopy, error)
 	return list, err
 }
 
-func runList(ctx context.Context, c op.Doer, r struct {
+type listFlags struct {
 	VolumeQuery
 	Of string `arg:""`
-}) (op.Output, error) {
+}
+
+func runList(ctx context.Context, c op.Doer, r listFlags) (op.Output, error) {
 	list, err := Copies(ctx, c, VolumeQuery{App: cmp.Or(r.Of, r.App), Sizes: true})
 	out := op.Output{
 		Value:   list,
@@ -95,6 +97,9 @@ func runList(ctx context.Context, c op.Doer, r struct {
 		Columns: []string{"APP", "VOLUME", "NODE", "NAME", "IN USE BY", "SIZE", "NOTE"},
 	}
 	for _, v := range list {
+		if v.Former != "" {
+			v.App, v.Volume, _ = strings.Cut(v.Former, "/")
+		}
 		out.Rows = append(out.Rows, []any{v.App, v.Volume, v.node(), v.name(), v.UsedBy, v.size(), v.notes()})
 	}
 	return out, err
@@ -133,6 +138,9 @@ func (c VolumeCopy) notes() (notes []string) {
 		notes = append(notes, "old copy of "+c.Left.Local().Format(time.DateTime))
 	} else if c.Old {
 		notes = append(notes, "old copy")
+	}
+	if c.Former != "" {
+		notes = append(notes, "no app defines it")
 	}
 	if c.Missing {
 		notes = append(notes, "missing on this node")

@@ -38,6 +38,8 @@ type VolumeCopy struct {
 	// Replaced lists the paths of the earlier contents that imports, moves, restores and deliveries have kept.
 	// It comes with Bytes.
 	Replaced []string `json:"replaced,omitempty"`
+	// Former is the APP/NAME that commands accept for a volume that no app defines, if it is known. It comes with Bytes.
+	Former string `json:"former,omitempty"`
 	// Disk is set for a protected volume. Node is then its writer.
 	Disk *disk.DiskInfo `json:"disk,omitempty"`
 
@@ -223,7 +225,7 @@ func (s *server) bindCopies(v place.Volume) (list []VolumeCopy) {
 	return list
 }
 
-// measure adds the sizes that the nodes report in time.
+// measure adds the sizes and former names that the nodes report in time.
 func (s *server) measure(ctx context.Context, list []VolumeCopy, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -238,6 +240,7 @@ func (s *server) measure(ctx context.Context, list []VolumeCopy, limit time.Dura
 				s.measureProtected(ctx, &list[i])
 				return nil
 			}
+			list[i].Former = s.formerRef(ctx, c)
 			u, err := transfer.On(s.Host, c.Node).Stat(ctx, c.place) // zero after an error
 			list[i].Missing = err == nil && !u.Exists && !c.Old
 			list[i].Replaced = u.Kept

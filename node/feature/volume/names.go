@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"path"
 	"slices"
 	"strings"
 
@@ -54,4 +55,29 @@ func (s *server) withoutOthersLeftovers(ctx context.Context, app string, list []
 // namedAfter reports whether no app defines the volume, and its name begins like those of the given app's volumes.
 func (c VolumeCopy) namedAfter(app string) bool {
 	return c.App == "" && strings.HasPrefix(c.Name, workload.VolumeName(app, "", workload.Volume{}))
+}
+
+// formerRef returns the APP/NAME by which withLeftovers finds a volume that no app defines, or "".
+func (s *server) formerRef(ctx context.Context, c VolumeCopy) string {
+	if c.App != "" {
+		return ""
+	}
+	if c.Path != "" {
+		app := path.Base(path.Dir(c.Path))
+		if !workload.IsOwnPath(app, c.Path) {
+			return ""
+		}
+		return app + "/" + path.Base(c.Path)
+	}
+
+	// Both names may contain hyphens, and only the node knows the owner. The first word is the prefix of all volumes.
+	words := strings.Split(c.Name, "-")
+	for end := 2; end < len(words); end++ {
+		app := strings.Join(words[1:end], "-")
+		owned, _ := transfer.On(s.Host, c.Node).Exists(ctx, transfer.Place{Volume: c.Name, App: app}) // false on error
+		if owned && c.namedAfter(app) {
+			return app + "/" + strings.Join(words[end:], "-")
+		}
+	}
+	return ""
 }

@@ -1,8 +1,10 @@
 package volume
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -47,4 +49,28 @@ func TestRemovalOfAPodmanVolumeFailsIfItCannotBeSynced(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "symbolic links") {
 		t.Errorf("got %v, want the error of the sync", err)
 	}
+}
+
+func TestListNamesTheVolumesOfARemovedApp(t *testing.T) {
+	c := startShop(t, workload.Protection{})
+	b := c.boards[c.Main.ID]
+	left := podman.Volume{Name: "piccolo-my-home-db-data", Labels: map[string]string{workload.LabelApp: "my-home"}}
+	_, err := b.podman.EnsureVolume(t.Context(), left)
+	c.Must(err)
+	b.Report(func(_ workload.Plan, r *workload.Report) { r.Volumes = []string{left.Name} })
+	dir := workload.OwnPath("my-home", "config")
+	c.Must(c.server.places.Set(t.Context(), b.ID, workload.Data{Key: "my-home:" + dir, Path: dir}))
+
+	runtest.Eventually(t, "the names are listed", func() string {
+		out, err := runList(t.Context(), c.As(auth.RoleViewer), listFlags{Of: "my-home"})
+		var got []string
+		for _, row := range out.Rows {
+			got = append(got, fmt.Sprint(row[0], "/", row[1]))
+		}
+		want := []string{"my-home/config", "my-home/db-data"}
+		if err != nil || !slices.Equal(got, want) {
+			return fmt.Sprintf("got %q and error %v, want %q", got, err, want)
+		}
+		return ""
+	})
 }
