@@ -167,7 +167,8 @@ func (a *Commands) AppChangeCommands() []kit.Command {
 		Path:  "app rm",
 		Args:  "APP",
 		Usage: "stop and remove an app, keeping its volumes",
-		Help: "Also deletes the app's revisions and the files that its deploys uploaded. " +
+		Help: "Also deletes the app's revisions and the cluster's copy of its project. " +
+			"Writable bind mounts are kept, and anonymous volumes become old copies. " +
 			"On a terminal, prompts for confirmation.",
 		Examples: []string{"piccolo app rm shop"},
 		Flags:    []ucli.Flag{kit.YesFlag()},
@@ -177,8 +178,8 @@ func (a *Commands) AppChangeCommands() []kit.Command {
 
 func (a *Commands) removeApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
 	if display.IsTerminal(a.Streams.In) && kit.HasApp(c.Context, conn, arg[0]) { // scripts have never needed --yes
-		question := "Remove app " + display.Sanitize(arg[0]) + " with its revisions and uploaded files? " +
-			"Its volumes are kept."
+		question := "Remove app " + display.Sanitize(arg[0]) + " with its containers and revisions? " +
+			"Its volumes and writable bind mounts are kept."
 		if err := a.Confirm(c, question); err != nil {
 			return err
 		}

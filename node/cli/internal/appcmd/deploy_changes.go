@@ -82,7 +82,9 @@ func (b *baseline) started(now api.AppDetail, service string) string {
 	before := startedInstances(b.before, service)
 	for slot, instance := range startedInstances(now, service) {
 		old, existed := before[slot]
-		if old.ID == instance.ID && old.Node == instance.Node {
+		// An instance keeps its ID when its volume becomes protected or plain, but it gets a new container.
+		remounted := old.Homes != instance.Homes && old.Container != instance.Container
+		if old.ID == instance.ID && old.Node == instance.Node && !remounted {
 			continue
 		}
 		if existed {
