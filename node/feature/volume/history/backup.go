@@ -71,10 +71,14 @@ func (s *Service) upload(ctx context.Context, u *uploader, j volumebackup.Job, r
 	to := j.Data.Protection.Backup.To
 	a := &attempt{uploader: u, Job: j, record: r, history: p.History, losses: s.lossesOf(r), now: s.h.Now()}
 	a.read = func(q mirror.Query, w io.Writer) error {
-		_, err := s.ask(ctx, p.node, r.ID, q, op.Counting(ctx, "backing up "+r.App+" to "+to, 0, w))
+		_, err := s.ask(ctx, p.node, r.ID, q, op.Counting(ctx, "backing up "+j.Label()+" to "+to, 0, w))
 		return err
 	}
-	return a.run(ctx, func() (*volumebackup.Store, error) { return s.backups.Open(ctx, to) })
+	err := a.run(ctx, func() (*volumebackup.Store, error) { return s.backups.Open(ctx, to) })
+	if err == nil {
+		j.SetSize(u.bytes)
+	}
+	return err
 }
 
 // logToUpload returns the history of a node that receives the disk's writes. With sync, it has all of them.

@@ -41,6 +41,8 @@ type uploader struct {
 	listed time.Time
 	// last is the newest object on the target. Its chain is empty if no frames can follow it.
 	last object
+	// bytes is the size of last and of the objects that it needs.
+	bytes int64
 	// based is when the base that last needs was uploaded, and recipient the public key that it is encrypted to.
 	based     time.Time
 	recipient string
@@ -121,6 +123,10 @@ func (a *attempt) listTarget(ctx context.Context) ([]object, error) {
 
 	a.last = list[len(list)-1]
 	needed := lineage(list)
+	a.bytes = 0
+	for _, o := range needed {
+		a.bytes += o.bytes
+	}
 	base, err := a.verify(ctx, needed)
 	if errors.Is(err, volumebackup.ErrDamaged) {
 		return nil, nil // the older backups stay until a new base has replaced the damaged one
@@ -152,7 +158,7 @@ func (a *attempt) verify(ctx context.Context, needed []object) (volumebackup.Man
 	}
 	m, err := a.store.Manifest(ctx, needed[0].name())
 	for i := 0; a.Force && err == nil && i < len(needed); i++ {
-		op.Report(ctx, op.Progress{Text: "verifying the backup of " + a.record.App})
+		op.Report(ctx, op.Progress{Text: "verifying the previous backup of " + a.Label()})
 		err = a.store.Verify(ctx, needed[i].name())
 	}
 	if err != nil || m.Bytes != needed[0].bytes {
@@ -231,7 +237,8 @@ func (a *attempt) uploadObject(ctx context.Context, c chain.Chain, to chain.Poin
 		o.from = c.From
 	}
 	dirs, _ := json.Marshal(dirsOf(a.record)) // strings always marshal
-	if err := a.put(ctx, c, o, string(dirs)); err != nil {
+	stored, err := a.put(ctx, c, o, string(dirs))
+	if err != nil {
 		return err
 	}
 	a.last = o
@@ -240,14 +247,16 @@ func (a *attempt) uploadObject(ctx context.Context, c chain.Chain, to chain.Poin
 		a.based = a.now
 		a.recipient = a.store.Recipient()
 		a.listed = time.Time{}
+		a.bytes = 0
 	}
+	a.bytes += stored
 	return nil
 }
 
-// put stores an object, if its frames replay as a restore would replay them.
-func (a *attempt) put(ctx context.Context, c chain.Chain, o object, dirs string) (err error) {
+// put stores an object, if its frames replay as a restore would replay them, and returns its size.
+func (a *attempt) put(ctx context.Context, c chain.Chain, o object, dirs string) (_ int64, err error) {
 	if o.dir, err = a.series.Place(); err != nil {
-		return err
+		return 0, err
 	}
 	q := mirror.Query{Do: mirror.DoRead, Chain: c, From: o.from, To: o.to}
 	size := max(a.record.Size, c.Size)
@@ -299,7 +308,7 @@ func (a *attempt) merge(ctx context.Context, c chain.Chain, run []object) error 
 	// The remains of an interrupted merge may be waiting for deletion under the same name.
 	o.from = run[0].from
 	a.garbage = slices.DeleteFunc(a.garbage, func(name string) bool { return path.Base(name) == path.Base(o.name()) })
-	if err = a.put(ctx, c, o, last.Meta[metaDirs]); err == nil {
+	if _, err = a.put(ctx, c, o, last.Meta[metaDirs]); err == nil {
 		a.garbage = append(a.garbage, newestFirst(run)...)
 	}
 	return err

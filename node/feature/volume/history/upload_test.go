@@ -26,6 +26,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"piccolo.io/piccolo/node/api/clusterbackup"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
@@ -450,5 +451,37 @@ func TestSpanNamesEveryOtherVolumeThatWasOnItsDisk(t *testing.T) {
 	w.work(2, time.Minute)
 	if got := w.spans("d+?")[0].SharedWith; !slices.Equal(got, []string{"wal"}) {
 		t.Errorf("SharedWith = %q, want wal", got)
+	}
+}
+
+func TestSizeIsThatOfTheNewestBaseAndItsFrames(t *testing.T) {
+	w := newWorld(t)
+	for step, change := range []func(){func() {}, w.newLeader, w.newChain} {
+		change()
+		for range 3 {
+			w.work(1, time.Minute)
+			_, listing, err := w.List(t.Context(), w.store)
+			w.must(err)
+			var want int64
+			for _, o := range lineage(parseObjects(listing.Complete)) {
+				want += int64(len(w.files[o.name()]))
+			}
+			if w.bytes != want || want == 0 {
+				t.Errorf("step %d: got %d bytes, want %d", step, w.bytes, want)
+			}
+		}
+	}
+}
+
+func TestForcedBackupSaysThatItVerifiesThePreviousOne(t *testing.T) {
+	w := newWorld(t)
+	w.work(1, time.Minute)
+	w.Data = workload.Data{App: "shop", Name: "db"}
+	w.Force = true
+	var got string
+	_, err := w.listTarget(op.WithProgress(t.Context(), func(p op.Progress) { got = p.Text }))
+	w.must(err)
+	if want := "verifying the previous backup of shop/db"; got != want {
+		t.Errorf("got the step %q, want %q", got, want)
 	}
 }

@@ -121,6 +121,8 @@ func statusRow(s Status) []any {
 	var size any = ""
 	if s.Archive.Name != "" {
 		size = op.Bytes(s.Archive.Bytes)
+	} else if s.DiskBytes > 0 {
+		size = op.Bytes(s.DiskBytes)
 	}
 	return []any{s.Name, s.Target, s.Last, size, state}
 }

@@ -38,7 +38,12 @@ type Job struct {
 	// Force asks for all writes so far, and for a check of the earlier uploads that they depend on.
 	Force bool
 	List  func(context.Context, *Store) (*Series, Listing, error)
+	// SetSize reports Status.DiskBytes.
+	SetSize func(bytes int64)
 }
+
+// Label returns the job's name in messages.
+func (j Job) Label() string { return j.Data.App + "/" + j.Data.Name }
 
 // attemptDisk backs up the disk that a group's volumes share. The first task keeps the uploader, which remembers where
 // to continue.
@@ -49,6 +54,11 @@ func (s *Service) attemptDisk(ctx context.Context, group []task, force bool) err
 	}
 	j := Job{Data: t.data, Keep: t.keep(), Force: force}
 	j.List = func(ctx context.Context, st *Store) (*Series, Listing, error) { return s.listSeries(ctx, st, t) }
+	j.SetSize = func(bytes int64) {
+		for _, o := range group {
+			s.withState(o, func(st *state) { st.DiskBytes = bytes })
+		}
+	}
 	for _, o := range group {
 		j.Continuous = j.Continuous || o.data.Protection.Backup.Every == 0
 	}

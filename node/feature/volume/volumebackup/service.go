@@ -101,8 +101,11 @@ type Status struct {
 	Last time.Time `json:"last,omitzero"`
 	// Archive is the newest backup. A protected volume has none.
 	Archive Archive `json:"archive,omitzero"`
-	Running bool    `json:"running,omitempty"`
-	Late    bool    `json:"late,omitempty"`
+	// DiskBytes is the size of the newest backup of a protected volume's disk: its base and all later writes. It is
+	// absent until the current leader has backed up the disk.
+	DiskBytes int64 `json:"disk_bytes,omitempty"`
+	Running   bool  `json:"running,omitempty"`
+	Late      bool  `json:"late,omitempty"`
 	// Changed means that files changed while Archive was made, so a database in it may be unusable.
 	Changed bool `json:"changed,omitempty"`
 	// Error is the reason why the last attempt failed.

@@ -85,16 +85,16 @@ func (s *Store) Put(
 	return s.putSealed(ctx, name, meta, s.sealed(write))
 }
 
-// PutVerified is like Put, but the object is listed only after it has been read back.
+// PutVerified is like Put, but the object is listed only after it has been read back. It returns the stored size.
 func (s *Store) PutVerified(
 	ctx context.Context,
 	name string,
 	meta map[string]string,
 	write func(io.Writer) error,
-) error {
+) (int64, error) {
 	m, err := s.upload(ctx, name, meta, s.sealed(write))
 	if err != nil {
-		return err
+		return 0, err
 	}
 	if err = s.read(ctx, m, func(io.Reader) error { return nil }); err == nil {
 		err = s.putManifest(ctx, m)
@@ -105,7 +105,7 @@ func (s *Store) PutVerified(
 	if err != nil {
 		_ = s.Delete(ctx, name) // err is the cause
 	}
-	return err
+	return m.Bytes, err
 }
 
 // sealed returns a function that encrypts the output of write.

@@ -39,7 +39,7 @@ function Backups({ rows, error, reload }) {
     { title: 'Target', class: 'word', cell: (b) => b.target },
     { title: 'State', cell: (b) => html`<${State} value=${stateOf(b)[0]} tone=${stateOf(b)[1]} /><${Note} text=${b.error} />` },
     { title: 'Last', class: 'tight', cell: (b) => (b.last ? html`<${Time} value=${b.last} />` : 'never') },
-    { title: 'Size', class: 'tight', cell: (b) => bytes(b.archive?.bytes) },
+    { title: 'Size', class: 'tight', cell: (b) => bytes(b.archive?.bytes ?? b.disk_bytes) },
     rows?.some(mayRun) && actionsColumn((b) => mayRun(b) && html`
       <${ConfirmButton} label="Back up" name="Back up ${b.name} to ${b.target}" title="Back up ${b.name} now?" run=${run(b)}
         effect="Keep this page open until the backup ends. A service that is set to stop for its backups stops meanwhile." />`),
