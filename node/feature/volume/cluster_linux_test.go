@@ -64,6 +64,7 @@ type board struct {
 	*featuretest.Node
 	c       *cluster
 	podman  *podman.Engine
+	fake    *podmantest.Fake
 	volumes string
 	// disk is nil while the board is off.
 	disk atomic.Pointer[mirror.Disk]
@@ -77,6 +78,7 @@ func startShop(t *testing.T, p workload.Protection) *cluster {
 	c.Cluster = featuretest.Start(t, forecast.Serve, func(h *feature.Host) { c.server = serve(h) })
 	for _, n := range []*featuretest.Node{c.Main, c.Join("attic"), c.Join("barn")} {
 		b, fake := &board{Node: n, c: c, volumes: t.TempDir()}, podmantest.NewFake(t, "")
+		b.fake = fake
 		fake.KeepVolumesIn(b.volumes)
 		var err error
 		b.podman, err = podman.New(podman.Options{Socket: fake.Socket(), Root: fake.Root()})

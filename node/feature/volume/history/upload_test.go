@@ -464,7 +464,7 @@ func TestSizeIsThatOfTheNewestBaseAndItsFrames(t *testing.T) {
 			w.must(err)
 			var want int64
 			for _, o := range lineage(parseObjects(listing.Complete)) {
-				want += int64(len(w.files[o.name()]))
+				want += o.bytes
 			}
 			if w.bytes != want || want == 0 {
 				t.Errorf("step %d: got %d bytes, want %d", step, w.bytes, want)
