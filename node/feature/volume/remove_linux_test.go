@@ -45,7 +45,8 @@ func TestRemoveLeftoverByItsFormerName(t *testing.T) {
 func TestRemovalOfAPodmanVolumeFailsIfItCannotBeSynced(t *testing.T) {
 	c := startShop(t, workload.Protection{})
 	b := c.boards[c.Main.ID]
-	b.fake.Intercept(func(_ string, _ http.ResponseWriter, _ *http.Request, serve func()) { serve() }) // enables removal
+	// The fake removes volumes only with an interceptor.
+	b.fake.Intercept(func(_ string, _ http.ResponseWriter, _ *http.Request, serve func()) { serve() })
 	c.Must(os.Symlink("volumes", filepath.Join(b.volumes, "volumes"))) // a loop, which cannot be opened
 	err := transfer.On(c.server.Host, b.ID).Remove(t.Context(), transfer.Place{Volume: "piccolo-old-db"})
 	if err == nil || !strings.Contains(err.Error(), "symbolic links") {
