@@ -2770,6 +2770,7 @@ components:
         app: {type: string}
         archive: {$ref: '#/components/schemas/Archive', description: '`archive` is the newest backup. A protected volume has none.'}
         changed: {description: '`changed` means that files changed while `archive` was made, so a database in it may be unusable.', type: boolean}
+        disk_bytes: {description: '`disk_bytes` is the size of the newest backup of a protected volume''s disk: its base and all later writes. It is absent until the current leader has backed up the disk.', type: integer}
         error: {description: '`error` is the reason why the last attempt failed.', type: string}
         last: {description: '`last` is when the data was last uploaded or found unchanged.', format: date-time, type: string}
         late: {type: boolean}
@@ -4917,6 +4918,7 @@ components:
         disk: {$ref: '#/components/schemas/DiskInfo', description: '`disk` is set for a protected volume. `node` is then its writer.'}
         external: {type: boolean}
         floating: {description: '`floating` means that the service may start on another node with an empty volume.', type: boolean}
+        former: {description: '`former` is the APP/NAME that commands accept for a volume that no app defines, if it is known. It comes with `bytes`.', type: string}
         left: {description: '`left` is when an anonymous volume became an old copy.', format: date-time, type: string}
         missing: {description: '`missing` means that the node was asked for `bytes`, and does not have the files.', type: boolean}
         name: {description: '`name` is the Podman name. `app` and `volume` identify the volume in a Compose file, and are empty if no app revision defines it anymore.', type: string}
