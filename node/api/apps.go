@@ -442,7 +442,7 @@ func (s *Service) rollBackApp(ctx context.Context, p auth.Principal, r RollbackR
 	var lost []string
 	change := fmt.Sprintf("rollback to %d", old.Revision)
 	app, changed, err := s.AppRecords.ReviseApp(ctx, r.App, p.String(), change, func(app *workload.App) error {
-		lost = app.LostRestrictions(old)
+		lost = append(app.LostRestrictions(old), app.LostProtections(old)...)
 		*app = old
 		return nil
 	})

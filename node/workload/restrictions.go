@@ -39,6 +39,40 @@ func (a App) LostRestrictions(next App) (lost []string) {
 	return slices.Compact(lost)
 }
 
+// LostProtections describes the copies and backups that a has and next does not, and how to get them back. It omits
+// the data that next no longer mounts.
+func (a App) LostProtections(next App) (lost []string) {
+	before := map[string]Protection{}
+	for _, d := range a.Data() {
+		before[d.Key] = d.Protection
+	}
+	for _, d := range next.Data() {
+		was := before[d.Key]
+		now := d.Protection
+		leavesDisk := was.Copies != nil && now.Copies == nil
+		var ended []string
+		if was.Mirrored() && !now.Mirrored() {
+			ended = append(ended, "copies")
+		} else if leavesDisk {
+			ended = append(ended, "a history")
+		}
+		if was.Backup.To != "" && now.Backup.To == "" {
+			ended = append(ended, "new backups")
+		}
+		if len(ended) == 0 {
+			continue
+		}
+		note := fmt.Sprintf("volume %s/%s no longer gets %s: to undo that, deploy it with the x-piccolo settings "+
+			"of revision %d", a.Name, d.Name, strings.Join(ended, " or "), a.Revision)
+		if leavesDisk {
+			note += fmt.Sprintf("; its protected disk is kept under a new name (see `piccolo volume ls %s`) "+
+				"until you run `piccolo volume rm` on that name", a.Name)
+		}
+		lost = append(lost, note)
+	}
+	return lost
+}
+
 // confined reports whether all networks of a service are internal.
 func (a App) confined(s Service) bool {
 	routed := func(use NetworkUse) bool { return !a.Networks[use.Name].Internal }

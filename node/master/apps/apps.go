@@ -628,7 +628,7 @@ func (m *Manager) Adapt(app workload.App) (workload.App, []string) {
 	app, notes := m.onNetwork(app)
 	notes = append(notes, m.dataNotes(app)...)
 	before, _ := m.currentRevision(app.Name) // zero for a new app
-	notes = append(notes, before.LostRestrictions(app)...)
+	notes = slices.Concat(notes, before.LostRestrictions(app), before.LostProtections(app))
 	var old *topology.OutdatedError
 	reduced, options := app.WithoutTmpfsOptions()
 	if len(options) == 0 || !errors.As(m.plannable(app), &old) || m.understood(reduced) != nil {
