@@ -97,18 +97,39 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 		return out, lock.Set(m.to.ID, m.data()...)
 	}
 
-	// Check the nodes and pull the images first, so that a refusal causes no downtime.
+	// An interrupted attempt may still be running on another master, and finish at any point of this one.
+	err = m.prepare(ctx, &out)
+	if err == nil && !m.arrived() {
+		err = m.run(ctx)
+	}
+	if err != nil && m.arrived() {
+		return out, nil
+	}
+	return out, err
+}
+
+// prepare checks the nodes and pulls the images while the services still run, so that a refusal causes no downtime. It
+// adds what will be copied to out.
+func (m *move) prepare(ctx context.Context, out *Moved) (err error) {
 	if out.Bytes, err = m.checkNodes(ctx); err != nil {
-		return out, err
+		return err
 	}
-	if m.cargo, err = s.anonymousCargo(ctx, m.volumes, m.from, m.to, m.needs); err != nil {
-		return out, err
+	if m.cargo, err = m.anonymousCargo(ctx, m.volumes, m.from, m.to, m.needs); err != nil {
+		return err
 	}
-	m.cargo.addTo(&out)
-	if err := s.places.Prefetch(ctx, m.to.ID, m.keys(), s.Apps()...); err != nil {
-		return out, err
+	m.cargo.addTo(out)
+	return m.places.Prefetch(ctx, m.to.ID, m.keys(), m.Apps()...)
+}
+
+// arrived reports whether the masters have recorded the destination as the location of all the volumes.
+func (m *move) arrived() bool {
+	for _, key := range m.keys() {
+		location, _ := m.places.Location(key) // zero if it has never moved
+		if location.Node != m.to.ID {
+			return false
+		}
 	}
-	return out, m.run(ctx)
+	return true
 }
 
 // colocated returns v and the volumes that must be on the same node, because services mount several or share one.

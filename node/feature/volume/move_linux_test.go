@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -100,5 +101,44 @@ func TestInterruptedMoveLeavesDataOnSource(t *testing.T) {
 	stop(api.Interruptedf("the server is shutting down"))
 	if _, err := c.server.move(stopping, auth.Admin("test"), MoveRequest{Volume: ref, Node: to.Name}); !errors.Is(err, op.ErrInterrupted) {
 		t.Errorf("a master that cannot wait for the services returned %v, want an interruption", err)
+	}
+}
+
+func TestMoveSucceedsIfAnEarlierAttemptOvertakesIt(t *testing.T) {
+	if unit.Booted() {
+		t.Skip("under systemd, a transfer runs as a system service")
+	}
+	c := startShop(t, workload.Protection{})
+	from := c.running()
+	var to *board
+	for _, b := range c.boards {
+		if b != from && b.Node != c.Main {
+			to = b
+		}
+	}
+	_, err := from.podman.EnsureVolume(t.Context(), podman.Volume{Name: podmanName})
+	c.Must(err)
+	from.Report(from.report)
+	runtest.Until(t, "the volume is listed", func() bool { return len(c.server.Cluster.Volumes()) == 1 })
+
+	for _, step := range []string{"checking", "stopping"} {
+		var reached atomic.Bool
+		paused, resume := context.WithCancel(t.Context())
+		overtaken := c.move(op.WithProgress(t.Context(), func(p op.Progress) {
+			if strings.HasPrefix(p.Text, step) {
+				reached.Store(true)
+				<-paused.Done()
+			} else if reached.Load() && strings.HasPrefix(p.Text, "stopping") {
+				t.Error("the move stops services that are already on the destination")
+			}
+		}), to)
+		runtest.Until(t, "the move is "+step, reached.Load)
+		c.Must(c.move(t.Context(), to)())
+		resume()
+		if err := overtaken(); err != nil {
+			t.Errorf("a move that was overtaken while %s: got %v, want success", step, err)
+		}
+		c.wantRunning(to)
+		from, to = to, from
 	}
 }
