@@ -143,7 +143,7 @@ func (s AppStatus) recovery(instances []InstanceStatus, now time.Time) time.Dura
 		}
 		stopped := i.State == StateStopped && !i.Completed
 		failing := i.State == StateFailed || i.Failures > 3
-		withoutNode := i.State == StateLost || i.Node == ""
+		withoutNode := i.Node == "" || i.State == StateLost && !i.placedElsewhere(instances)
 		if stopped || failing || withoutNode {
 			stuck = true
 		}
@@ -152,6 +152,14 @@ func (s AppStatus) recovery(instances []InstanceStatus, now time.Time) time.Dura
 		return lost
 	}
 	return changed
+}
+
+// placedElsewhere reports whether the slot of a lost instance has another instance, on a node that is not lost.
+func (i InstanceStatus) placedElsewhere(instances []InstanceStatus) bool {
+	return slices.ContainsFunc(instances, func(o InstanceStatus) bool {
+		elsewhere := o.Node != "" && o.Node != i.Node
+		return elsewhere && o.State != StateLost && o.SlotName() == i.SlotName()
+	})
 }
 
 // RestartFailed reports whether what failed is a restart of the running revision, not a new revision.

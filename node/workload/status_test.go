@@ -89,3 +89,27 @@ func TestHaltedIsNotReady(t *testing.T) {
 		}
 	}
 }
+
+func TestAppGetsTimeToRecoverOnceItsLostInstanceIsReplaced(t *testing.T) {
+	now := time.Now()
+	longAgo := now.Add(-time.Hour)
+	app := workload.AppStatus{Name: "shop", State: workload.AppDegraded, Revision: 1, Running: 1}
+	instances := []workload.InstanceStatus{
+		{App: "shop", Service: "db", Slot: "1", Node: "n-1", State: workload.StateLost, Since: longAgo},
+		{App: "shop", Service: "web", Slot: "1", Node: "n-2", State: workload.StateUnhealthy, Since: now},
+	}
+	if got, _ := app.Judge(instances, now); got != workload.VerdictDegraded {
+		t.Errorf("without a replacement: got %q, want %q", got, workload.VerdictDegraded)
+	}
+
+	replacement := workload.InstanceStatus{
+		App: "shop", Service: "db", Slot: "1", Node: "n-2", State: workload.StateHealthy, Since: now,
+	}
+	instances = append(instances, replacement)
+	if got, _ := app.Judge(instances, now); got != workload.VerdictPending {
+		t.Errorf("just after the replacement became healthy: got %q, want %q", got, workload.VerdictPending)
+	}
+	if got, _ := app.Judge(instances, now.Add(time.Minute)); got != workload.VerdictDegraded {
+		t.Errorf("a minute later: got %q, want %q", got, workload.VerdictDegraded)
+	}
+}
