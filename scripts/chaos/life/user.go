@@ -157,8 +157,10 @@ func (u *user) disturbanceExplains(out string) bool {
 	if disturbance.MatchString(out) {
 		return true
 	}
-	// A fault, unlike planned work, may take the database from a running job.
-	return u.overlapping == faulty && strings.Contains(out, "/job failed: exited")
+	// A fault, unlike planned work, may take the database from a running job, or cut the power of its node.
+	lostDatabase := strings.Contains(out, "/job failed: exited")
+	lostPower := strings.Contains(out, "/job failed: interrupted when the node")
+	return u.overlapping == faulty && (lostDatabase || lostPower)
 }
 
 // repeat runs a command again. If the first attempt has started a job, the user waits for the end of that run.
