@@ -14,7 +14,6 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
-	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -152,7 +151,7 @@ func (t tree) download(ctx context.Context, c op.Doer, step string, request Read
 	}
 	err = pipe(ctx, step, produce, consume)
 	request.Again = true
-	return feature.Resume(ctx, err, func() error { return pipe(ctx, step, produce, consume) })
+	return api.Resume(ctx, err, func() error { return pipe(ctx, step, produce, consume) })
 }
 
 // pipe passes an archive from produce to consume, and returns the error of the one that failed first.

@@ -12,7 +12,6 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
-	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/rules/board"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -178,7 +177,7 @@ func RunToEnd(ctx context.Context, c op.Doer, ref Ref) (workload.RuleRun, error)
 	if first == nil || api.Classify(first).NotStarted {
 		return run, first
 	}
-	err := feature.Resume(ctx, first, func() (err error) {
+	err := api.Resume(ctx, first, func() (err error) {
 		request.Resume = max(time.Since(began), time.Second)
 		run, err = Run.Call(ctx, c, request)
 		return err

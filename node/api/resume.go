@@ -1,11 +1,10 @@
-package feature
+package api
 
 import (
 	"context"
 	"errors"
 	"time"
 
-	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/host/wake"
 )
@@ -30,7 +29,7 @@ func Resume(ctx context.Context, err error, attempt func() error) error {
 		next := attempt()
 		waited += time.Second + min(time.Since(began), attemptStart)
 		// An attempt that has not started says nothing about the outcome of the earlier one.
-		if next == nil || !api.Classify(next).NotStarted {
+		if next == nil || !Classify(next).NotStarted {
 			err = next
 		}
 	}
