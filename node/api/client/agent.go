@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"sync/atomic"
 	"time"
@@ -78,8 +79,10 @@ func DialAgent(ctx context.Context, address string, config *tls.Config) (*Agent,
 		grpc.WithIdleTimeout(0),
 		grpc.WithStaticStreamWindowSize(window), grpc.WithStaticConnWindowSize(window),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{
-			Time:                keepaliveTime,
-			Timeout:             keepaliveTimeout,
+			Time: keepaliveTime,
+			// gRPC compares wall-clock times, so it overlooks all responses after the clock is set back. It only sends
+			// the pings, and timedConn enforces the timeout.
+			Timeout:             math.MaxInt64,
 			PermitWithoutStream: true,
 		}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(16<<20)),
@@ -409,7 +412,8 @@ func (w *wire) Close() error {
 	return nil
 }
 
-// timedConn is a connection that records the time of its last successful read.
+// timedConn is a connection that records the time of its last successful read, and fails if the peer is silent
+// despite a ping.
 type timedConn struct {
 	net.Conn
 	began time.Time
@@ -417,6 +421,9 @@ type timedConn struct {
 }
 
 func (l *timedConn) Read(p []byte) (int, error) {
+	if err := l.SetReadDeadline(time.Now().Add(keepaliveTime + keepaliveTimeout)); err != nil {
+		return 0, err
+	}
 	n, err := l.Conn.Read(p)
 	if n > 0 {
 		l.after.Store(int64(time.Since(l.began)))
