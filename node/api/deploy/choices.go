@@ -37,7 +37,6 @@ func (c Choices) request(app string, w compose.Writable) FilesRequest {
 		Overwrite: inside(w, c.Paths.Overwrite...),
 		Keep:      inside(w, c.Paths.Keep...),
 		Remove:    inside(w, c.Paths.Remove...),
-		From:      listOf(w),
 	}
 }
 
@@ -133,8 +132,8 @@ func (d *Deliveries) checkRenamed(ctx context.Context, app workload.App, w compo
 	if slices.Contains(d.request(app.Name, w).Choices().Overwrite, ".") {
 		return nil
 	}
-	former := FilesRequest{App: app.Name, Name: w.Replaces, Digest: w.Files.Digest(), Inspect: true, From: listOf(w)}
-	if c, _ := d.Compare(ctx, former); !c.Written {
+	former := FilesRequest{App: app.Name, Name: w.Replaces, Digest: w.Files.Digest(), Inspect: true}
+	if c, _ := d.compare(ctx, former, w); !c.Written {
 		return nil
 	}
 	return api.Conflictf("nothing was deployed, because %s would take the place of %s, "+

@@ -195,7 +195,7 @@ func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
 		if err := d.checkRenamed(ctx, read.App, w); err != nil {
 			return err
 		}
-		c, err := d.Compare(ctx, r)
+		c, err := d.compare(ctx, r, w)
 		if err == nil {
 			err = RefuseRemovals("the cluster", w.Source, c.Changed, w.Files)
 		}
@@ -274,24 +274,42 @@ func listOf(w compose.Writable) io.Reader {
 	return bytes.NewReader(list)
 }
 
-// Send sends the changed files to the nodes, where they wait for the deploy.
+// compare sends the list of w's files with r, and does so again if a daemon restarts meanwhile.
+func (d *Deliveries) compare(ctx context.Context, r FilesRequest, w compose.Writable) (FilesComparison, error) {
+	var c FilesComparison
+	attempt := func() (err error) {
+		r.From = listOf(w)
+		c, err = d.Compare(ctx, r)
+		return err
+	}
+	err := api.Resume(ctx, attempt(), attempt)
+	return c, err
+}
+
+// Send sends the changed files to the nodes, where they wait for the deploy. An interrupted upload starts again.
 func (d *Deliveries) Send(ctx context.Context) error {
 	for _, p := range d.pending {
-		r, w := io.Pipe()
-		packed := make(chan error, 1)
-		go func() {
-			err := p.path.Write(w, p.changed)
-			_ = w.CloseWithError(err)
-			packed <- err
-		}()
-		p.From = io.MultiReader(listOf(p.path), r)
-		_, err := d.Prepare(ctx, p.FilesRequest)
-		_ = r.Close()
-		if cause := <-packed; cause != nil && !errors.Is(cause, io.ErrClosedPipe) {
-			return api.Invalidf("cannot copy %s: %w", p.path.Source, cause)
-		} else if err != nil {
+		attempt := func() error { return d.send(ctx, p) }
+		if err := api.Resume(ctx, attempt(), attempt); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (d *Deliveries) send(ctx context.Context, p pending) error {
+	r, w := io.Pipe()
+	packed := make(chan error, 1)
+	go func() {
+		err := p.path.Write(w, p.changed)
+		_ = w.CloseWithError(err)
+		packed <- err
+	}()
+	p.From = io.MultiReader(listOf(p.path), r)
+	_, err := d.Prepare(ctx, p.FilesRequest)
+	_ = r.Close()
+	if cause := <-packed; cause != nil && !errors.Is(cause, io.ErrClosedPipe) {
+		return api.Invalidf("cannot copy %s: %w", p.path.Source, cause)
+	}
+	return err
 }

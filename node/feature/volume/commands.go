@@ -333,10 +333,29 @@ func runRemove(ctx context.Context, c op.Doer, r struct {
 	if err := op.TerminalOf(ctx).Confirm("This permanently deletes " + what + ". Continue?"); err != nil {
 		return op.Output{}, err
 	}
-	done, err := Remove.Call(ctx, c, r.RemoveRequest)
+	var done Removed
+	err := finishRemoval(ctx, func() (err error) {
+		done, err = Remove.Call(ctx, c, r.RemoveRequest)
+		return err
+	})
+	if done.Nodes == nil {
+		done.Nodes = []string{}
+	}
 	if len(done.Kept) > 0 {
 		what = fmt.Sprintf("the protected files of %s. An old copy remains: run `piccolo volume rm %s` to delete it",
 			r.Volume, done.Kept[0])
 	}
 	return op.Output{Value: done, Text: "Deleted " + what + "."}, err
+}
+
+// finishRemoval calls remove, and again after an interruption. If a later attempt finds nothing, an earlier one has
+// removed it.
+func finishRemoval(ctx context.Context, remove func() error) error {
+	return api.Resume(ctx, remove(), func() error {
+		err := remove()
+		if err != nil && api.Classify(err).Kind == api.KindNotFound {
+			return nil
+		}
+		return err
+	})
 }

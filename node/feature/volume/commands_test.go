@@ -7,8 +7,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/clusterbackup"
 )
 
@@ -61,5 +63,31 @@ func TestSaveRefusesOtherFormats(t *testing.T) {
 		if (err != nil) != refused {
 			t.Errorf("save(%q) = %v, want an error: %t", name, err, refused)
 		}
+	}
+}
+
+func TestInterruptedRemovalIsFinished(t *testing.T) {
+	lost := api.Interruptedf("lost connection to the node")
+	missing := api.NotFoundf("no such volume")
+	inUse := api.Conflictf("the files belong to a service")
+	for name, c := range map[string]struct {
+		results []error
+		want    error
+	}{
+		"interrupted before the removal": {results: []error{lost, nil}},
+		"interrupted after the removal":  {results: []error{lost, missing}},
+		"mounted again meanwhile":        {results: []error{lost, inUse}, want: inUse},
+		"a mistyped name":                {results: []error{missing}, want: missing},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			attempts := 0
+			err := finishRemoval(t.Context(), func() error {
+				attempts++
+				return c.results[attempts-1]
+			})
+			if err != c.want || attempts != len(c.results) {
+				t.Errorf("%s: got %v after %d attempts, want %v after %d", name, err, attempts, c.want, len(c.results))
+			}
+		})
 	}
 }

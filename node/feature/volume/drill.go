@@ -44,7 +44,7 @@ type Drilled struct {
 // Drill reads every file in the newest backup of each volume. It changes no volume and no backup, and stops no service.
 var Drill = op.Op[DrillRequest, []Drilled]{
 	ID: "drillBackups", Route: "POST /api/v1/backups/drills", Summary: "test that the newest backups can be restored",
-	Needs: auth.BackupsWrite, ServedBy: op.Leader, Flags: op.Long,
+	Needs: auth.BackupsWrite, ServedBy: op.Leader, Flags: op.Long, Repeatable: op.Always[DrillRequest],
 	Audit: func(r DrillRequest) (string, string) { return "test backups", cmp.Or(r.Volume, "all") },
 }
 

@@ -158,7 +158,10 @@ func runSnapshot(ctx context.Context, c op.Doer, r struct {
 	Rm bool `help:"remove the snapshot"`
 }) (op.Output, error) {
 	if r.Rm {
-		_, err := RemoveSnapshot.Call(ctx, c, r.SnapshotRequest)
+		err := finishRemoval(ctx, func() error {
+			_, err := RemoveSnapshot.Call(ctx, c, r.SnapshotRequest)
+			return err
+		})
 		return op.Output{Value: op.Outcome{Done: "removed"}, Text: "Snapshot " + r.Name + " removed."}, err
 	}
 	made, err := MakeSnapshot.Call(ctx, c, r.SnapshotRequest)

@@ -141,7 +141,9 @@ func (a *Commands) importFiles(
 			return api.Conflictf("cannot copy %s: no node would start service %s", i.Source, i.Service).
 				WithHint("run `piccolo deploy --dry-run` to see why")
 		}
-		if err := sendImport(op.WithProgress(ctx, shown.Show), conn, d.Moves[at], i); err != nil {
+		sending := op.WithProgress(ctx, shown.Show)
+		attempt := func() error { return sendImport(sending, conn, d.Moves[at], i) }
+		if err := api.Resume(sending, attempt(), attempt); err != nil {
 			return err
 		}
 	}

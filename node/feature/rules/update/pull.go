@@ -27,13 +27,14 @@ type PullRequest struct {
 // Pull resolves the tags of an app's registry images again, and creates a revision if any has a new image. Nothing else
 // changes: the app keeps its source, and stays stopped if it is.
 var Pull = op.Op[PullRequest, api.Deployment]{
-	ID:      "pullApp",
-	Route:   "POST /api/v1/apps/{app}/pull",
-	Summary: "update an app's images",
-	Needs:   auth.AppsWrite,
-	On:      func(r PullRequest) auth.Resource { return auth.OfApp(r.App) },
-	Flags:   op.Long,
-	Audit:   func(r PullRequest) (string, string) { return "pull", r.App },
+	ID:         "pullApp",
+	Route:      "POST /api/v1/apps/{app}/pull",
+	Summary:    "update an app's images",
+	Needs:      auth.AppsWrite,
+	On:         func(r PullRequest) auth.Resource { return auth.OfApp(r.App) },
+	Flags:      op.Long,
+	Repeatable: op.Always[PullRequest],
+	Audit:      func(r PullRequest) (string, string) { return "pull", r.App },
 }
 
 func (u *updater) pull(ctx context.Context, p auth.Principal, r PullRequest) (d api.Deployment, err error) {
