@@ -63,6 +63,7 @@ func TestDailyWork(t *testing.T) {
 	l.deploy(bareApp, ok())
 	l.copyFiles()
 	l.rights()
+	l.uploadWhileLeaderRestarts()
 	l.run(ok("App iot is running"), "printf hunter2 | piccolo secret create db-password -; piccolo node label board2 disk=ssd; "+
 		"piccolo image push "+strings.TrimSpace(string(archive))+"; piccolo deploy iot")
 	l.database()
@@ -70,12 +71,14 @@ func TestDailyWork(t *testing.T) {
 	l.oneService()
 }
 
+// inBareApp changes to the root directory of the container of bareApp.
+const inBareApp = `cd "/proc/$(podman inspect -f '{{.State.Pid}}' "$(podman ps -q --filter label=io.piccolo.app=bare)")/root"; `
+
 func (l laptop) copyFiles() {
 	l.run(ok("(?m)^600$"), `mkdir -p d/e; echo good >d/a; chmod 600 d/a; ln -s ../a d/e/l; head -c 20000000 /dev/urandom >big
 		piccolo cp d bare/web:/small; piccolo cp bare/web/1:/small/d back; diff -r d back; test -L back/e/l
 		piccolo cp big bare/web:/; piccolo cp bare/web:/big big2; cmp big big2; stat -c %a back/a`)
 	l.run(ok("^good\n$"), "tar c -C d a | piccolo cp - bare/web:/piped; piccolo cp bare/web:/piped - | tar xO; test ! -e ./-")
-	const root = `cd "/proc/$(podman inspect -f '{{.State.Pid}}' "$(podman ps -q --filter label=io.piccolo.app=bare)")/root"; `
 	l.run(fails(4, "cannot write /small/d/a: no space left on device"), "piccolo cp big bare/web:/small/d/a")
 	l.run(fails(4, "is mounted into the container"), "piccolo cp d/a bare/web:/motd")
 	l.run(fails(4, "not a regular file"), "piccolo cp d/a bare/web:/dev/null")
@@ -85,11 +88,28 @@ func (l laptop) copyFiles() {
 	l.run(fails(137), "truncate -s 20G huge; timeout -s KILL 3 piccolo cp huge bare/web:/big")
 	l.run(ok(), "ln -s /etc d/etc; piccolo cp d bare/web:/small; piccolo cp d/a bare/web:/small/d/etc/copied; grep -q good d/a")
 	l.Eventually(ready, "the failed copies have left nothing", func() error {
-		_, err := l.Board(2).TryExec(l.t.Context(), "sh", "-ec", root+`ls -a . small/d; ! ls -a . small/d | grep piccolo-cp`)
+		_, err := l.Board(2).TryExec(l.t.Context(), "sh", "-ec", inBareApp+`ls -a . small/d; ! ls -a . small/d | grep piccolo-cp`)
 		return err
 	})
 	l.expect(l.Board(2), ok(`^good\ngood\n1000 600\n20000000\n$`), "sh", "-ec",
-		root+"cat small/d/a etc/copied; stat -c '%u %a' small/d/a; stat -c %s big; test ! -e /etc/copied")
+		inBareApp+"cat small/d/a etc/copied; stat -c '%u %a' small/d/a; stat -c %s big; test ! -e /etc/copied")
+}
+
+func (l laptop) uploadWhileLeaderRestarts() {
+	restarted := make(chan error, 1)
+	go func() {
+		const awaitUpload = `timeout 60 sh -c 'until ls .piccolo-cp-* 2>/dev/null; do sleep 0.02; done'`
+		_, err := l.Board(2).TryExec(l.t.Context(), "sh", "-ec", inBareApp+awaitUpload)
+		if err == nil {
+			_, err = l.Board(1).TryExec(l.t.Context(), "systemctl", "restart", "piccolo")
+		}
+		restarted <- err
+	}()
+	l.run(ok("trying again"), "truncate -s 400000000 large; piccolo cp large bare/web:/large 2>&1")
+	if err := <-restarted; err != nil {
+		l.t.Fatalf("restart the leader during the upload: %v", err)
+	}
+	l.expect(l.Board(2), ok(`^400000000\n$`), "sh", "-ec", inBareApp+"stat -c %s large; rm large")
 }
 
 func (l laptop) rights() {

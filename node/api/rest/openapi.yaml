@@ -555,6 +555,7 @@ paths:
         - {in: path, name: service, required: true, schema: {type: string}}
         - {description: '`slot` is a number or a node name. The default is the lowest running slot.', in: query, name: slot, schema: {type: string}}
         - {description: '`path` is absolute. If it is an existing directory, the copy is created in it.', in: query, name: path, schema: {type: string}}
+        - {description: '`again` marks the repetition of an interrupted request, as for a download.', in: query, name: again, schema: {type: boolean}}
       requestBody:
         content: {application/octet-stream: {schema: {format: binary, type: string}}}
         required: true

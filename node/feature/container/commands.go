@@ -124,11 +124,28 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 	if _, err := os.Stat(from); err != nil {
 		return op.Output{}, explain("read", arg.First, err)
 	}
-	produce := func(_ context.Context, w io.Writer) error { return local.pack(w, from) }
-	return copied, pipe(ctx, step, produce, func(r io.Reader) error {
-		_, err := Write.Call(ctx, c, WriteRequest{Target: destination, Path: to, Archive: r})
+	return copied, local.upload(ctx, c, step, from, WriteRequest{Target: destination, Path: to})
+}
+
+// upload copies the path from to a container. It starts over after an interruption, unless the first attempt may have
+// created the destination as a directory: the next one would put its copy inside.
+func (t tree) upload(ctx context.Context, c op.Doer, step, from string, request WriteRequest) error {
+	produce := func(_ context.Context, w io.Writer) error { return t.pack(w, from) }
+	consume := func(r io.Reader) error {
+		request.Archive = r
+		_, err := Write.Call(ctx, c, request)
 		return err
-	})
+	}
+	err := pipe(ctx, step, produce, consume)
+
+	info, _ := os.Stat(from) // pack reports errors
+	isFile := info != nil && info.Mode().IsRegular()
+	keepsPlace := isFile || nameOf(from) == "." || strings.HasSuffix(request.Path, "/")
+	if !keepsPlace {
+		return err
+	}
+	request.Again = true
+	return api.Resume(ctx, err, func() error { return pipe(ctx, step, produce, consume) })
 }
 
 // download copies from a container to the path to, and starts over after an interruption.

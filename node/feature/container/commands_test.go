@@ -3,11 +3,14 @@ package container
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
+	"testing/synctest"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
@@ -51,6 +54,53 @@ func TestInterruptedDownloadStartsOverInTheSamePlace(t *testing.T) {
 		if len(entries) != 1 || !bytes.Equal(got, content) {
 			t.Errorf("%s has %v with %d bytes, want only log with %d", want, entries, len(got), len(content))
 		}
+	}
+}
+
+// restartingNode unpacks each upload to a path, but loses the connection afterwards unless the request is a repetition.
+type restartingNode struct {
+	op.Doer
+	to string
+}
+
+func (n restartingNode) Stream(_ context.Context, _, path string, in, _ any) error {
+	archive, err := io.ReadAll(in.(io.Reader))
+	if err != nil {
+		return err
+	}
+	err = tree{top: "/", open: os.OpenRoot, uid: -1, gid: -1}.unpack(bytes.NewReader(archive), n.to, "")
+	if err != nil || strings.Contains(path, "again=true") {
+		return err
+	}
+	return api.Interruptedf("lost the connection")
+}
+
+func TestInterruptedUploadStartsOverOnlyInTheSamePlace(t *testing.T) {
+	source := t.TempDir()
+	if err := os.CopyFS(source, fstest.MapFS{"site/page": {Data: []byte("text")}}); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		from, to, want string
+		err            error
+	}{
+		{from: "/site/page", to: "/new", want: "/new"},
+		{from: "/site/page", to: "", want: "/page"},
+		{from: "/site", to: "/", want: "/site/page"},
+		{from: "/site/.", to: "/new", want: "/new/page"},
+		{from: "/site", to: "/new", want: "/new/page", err: op.ErrInterrupted},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			dir := t.TempDir()
+			arg := arguments{First: source + c.from, Second: "shop/web:" + dir + c.to}
+			if _, err := copyFiles(t.Context(), restartingNode{to: dir + c.to}, arg); !errors.Is(err, c.err) {
+				t.Errorf("copy of %s to %q returned %v, want %v", c.from, c.to, err, c.err)
+			}
+			entries, _ := os.ReadDir(filepath.Dir(dir + c.want))
+			if got, _ := os.ReadFile(dir + c.want); string(got) != "text" || len(entries) != 1 {
+				t.Errorf("copy of %s to %q left %v with %q, want only %s", c.from, c.to, entries, got, c.want)
+			}
+		})
 	}
 }
 

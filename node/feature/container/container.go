@@ -70,6 +70,8 @@ type WriteRequest struct {
 	// Path is absolute. If it is an existing directory, the copy is created in it.
 	Path    string    `query:"path"`
 	Archive io.Reader `upload:"tar"`
+	// Again marks the repetition of an interrupted request, as for a download.
+	Again bool `query:"again"`
 }
 
 // Write unpacks a tar archive of one file, or of a directory followed by its contents. A file is replaced only by a
@@ -170,6 +172,10 @@ func Serve(h *feature.Host) {
 		})
 	})
 	op.HandleAction(h.Router, Write, func(ctx context.Context, p auth.Principal, r WriteRequest) error {
+		if r.Again && r.isAway(h.Cluster.Instances(r.App)) {
+			return api.Interruptedf("cannot copy to %s: its node is lost", r.Target).
+				WithHint("run `piccolo app show %s` to see its instances", r.App)
+		}
 		operation, resource := Write.Audit(r)
 		return run(ctx, p, r.Target, operation, resource, job{Write: r.Path}, func(s feature.Stream) error {
 			err := send(s, r.Archive)
