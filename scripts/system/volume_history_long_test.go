@@ -81,7 +81,7 @@ func (a *historyLab) recording(ref string) (writer *lab.Board) {
 		out := a.master.Do("piccolo", "volume", "show", ref, "-o", "json")
 		var d volume.VolumeDetail
 		if json.Unmarshal([]byte(out.Out), &d) != nil || d.History == nil || len(d.History.Ranges) == 0 ||
-			d.History.Ranges[len(d.History.Ranges)-1].To.Before(since) || len(d.Disk.Copies) > 0 && d.Disk.State != "protected" {
+			d.History.Ranges[len(d.History.Ranges)-1].To.Before(since) || len(d.Disk.Copies) > 0 && !d.Disk.Movable() {
 			return fmt.Errorf("%s%s", out.Out, out.Err)
 		}
 		writer = a.Boards()[slices.IndexFunc(a.Boards(), func(b *lab.Board) bool { return b.Name == d.Disk.Writer })]
