@@ -94,6 +94,12 @@ func expectPassages(t *testing.T, page string, passages ...string) {
 	}
 }
 
+func TestPublishedPagesMatchTheirResults(t *testing.T) {
+	if got := stalePages(t, "../.."); len(got) != 0 {
+		t.Errorf("pages that differ from %s = %v, want none: run go run ./scripts/bench render", resultsFile, got)
+	}
+}
+
 func TestMissedRowsAreBoldAndNameTheirBound(t *testing.T) {
 	pages, err := renderPages(fixtureProject(t, fixtureRun(4, 20)))
 	must(t, err)
