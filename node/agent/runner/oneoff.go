@@ -109,7 +109,7 @@ func (w *Runner) admitQueued() {
 		case q.ctx.Err() != nil:
 			q.admitted <- q.ctx.Err()
 		case at < 0:
-			q.admitted <- refusal("the container is not a current instance of a service")
+			q.admitted <- refusal("the container is being replaced, or does not belong to a service")
 		case w.now < q.until && w.order[at].unsettled():
 			w.deadline(q.until)
 			return false

@@ -424,6 +424,7 @@ func (m *Manager) Placed(app string) []workload.InstanceStatus { return m.withPl
 
 func (m *Manager) withPlaced(app string, unplaced []workload.InstanceStatus) []workload.InstanceStatus {
 	out := append([]workload.InstanceStatus{}, unplaced...)
+	var dropped []workload.InstanceStatus
 	for _, n := range m.opts.Nodes.All() {
 		plan, _ := m.opts.Plans.Get(n.Key)
 		report, reported := m.opts.Reports.Get(n.Key)
@@ -436,12 +437,33 @@ func (m *Manager) withPlaced(app string, unplaced []workload.InstanceStatus) []w
 				i.Reason = "the node runs a plan that the masters have lost: " +
 					"see `piccolo node plan " + n.Value.Name + "`"
 			}
-			out = append(out, i)
+			planned := slices.ContainsFunc(plan.Value.Instances, func(p workload.Instance) bool { return p.ID == i.ID })
+			if planned || m.opts.Contested(n.Key) {
+				out = append(out, i)
+			} else {
+				dropped = append(dropped, i)
+			}
 		}
 	}
+	markReplaced(dropped, out)
+	out = append(out, dropped...)
 	out = slices.DeleteFunc(out, func(i workload.InstanceStatus) bool { return app != "" && i.App != app })
 	lean.SortFunc(out, workload.InstanceStatus.Compare)
 	return out
+}
+
+// markReplaced marks the instances that have left the plan as Stopping if their successors are ready. An update is
+// done before the node reports that, and the next command must not choose the old container. Without such a successor,
+// the node may keep the old one in service.
+func markReplaced(dropped, planned []workload.InstanceStatus) {
+	for at, old := range dropped {
+		replaced := slices.ContainsFunc(planned, func(i workload.InstanceStatus) bool {
+			return i.Ready() && i.SlotName() == old.SlotName()
+		})
+		if replaced && old.State.Runs() {
+			dropped[at].State = workload.StateStopping
+		}
+	}
 }
 
 func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, reported bool) []workload.InstanceStatus {

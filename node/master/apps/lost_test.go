@@ -42,3 +42,38 @@ func TestInstanceToStopIsNotReady(t *testing.T) {
 		t.Errorf("it is %s, want StateStopping", got.State)
 	}
 }
+
+func TestReplacedInstanceIsStoppingBeforeItsNodeReportsIt(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		oldPlanned, contested bool
+		successor, want       workload.InstanceState
+	}{
+		"replaced":            {successor: workload.StateHealthy, want: workload.StateStopping},
+		"both planned":        {oldPlanned: true, successor: workload.StateHealthy, want: workload.StateHealthy},
+		"kept for a handover": {successor: workload.StatePulling, want: workload.StateHealthy},
+		"after a restore":     {contested: true, successor: workload.StateHealthy, want: workload.StateHealthy},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := startCluster(t, false, func(o *Options) { o.Contested = func(string) bool { return test.contested } })
+			n := c.ready("a")
+			plan := workload.Plan{Node: n.ID, Instances: []workload.Instance{{ID: "new"}}}
+			if test.oldPlanned {
+				plan.Instances = append(plan.Instances, workload.Instance{ID: "old"})
+			}
+			putRow(t, c.opts.Plans, n.ID, plan)
+			putRow(t, c.opts.Reports, n.ID, workload.Report{Node: n.ID, Instances: []workload.InstanceStatus{
+				{ID: "old", App: "shop", Service: "web", Slot: "1", State: workload.StateHealthy},
+				{ID: "new", App: "shop", Service: "web", Slot: "1", State: test.successor},
+			}})
+			got := map[string]workload.InstanceState{}
+			for _, i := range c.Instances("shop") {
+				got[i.ID] = i.State
+			}
+			if got["old"] != test.want || got["new"] != test.successor {
+				t.Errorf("states = %v, want old %s and new %s", got, test.want, test.successor)
+			}
+		})
+	}
+}

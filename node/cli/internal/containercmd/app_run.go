@@ -65,7 +65,8 @@ func (a *Commands) AppRunCommand() kit.Command {
 	}
 }
 
-// instanceToCopy returns the first instance of a service that has a container, running or not.
+// instanceToCopy returns the first running instance of a service, or else the first that has a container. A stopped
+// one beside a running one is usually left from a move or a rollback, and about to be removed.
 func (a *Commands) instanceToCopy(
 	ctx context.Context,
 	conn *client.HTTP,
@@ -82,11 +83,20 @@ func (a *Commands) instanceToCopy(
 	if err != nil {
 		return none, err
 	}
+	var stopped []workload.InstanceStatus
 	for _, i := range detail.Value.Instances {
 		selected := i.Service == service && (slot == "" || slot == i.Slot || slot == i.NodeName)
-		if selected && i.Container != "" && i.State != workload.StateLost && i.State != workload.StateStopping {
+		usable := i.Container != "" && i.State != workload.StateLost && i.State != workload.StateStopping
+		if !selected || !usable {
+			continue
+		}
+		if i.State.Runs() {
 			return i, nil
 		}
+		stopped = append(stopped, i)
+	}
+	if len(stopped) > 0 {
+		return stopped[0], nil
 	}
 	return none, api.NotFoundf("no container of %q found on a reachable node", topology.Shorten(target)).
 		WithHint("run `piccolo app show %s` for details", app)
