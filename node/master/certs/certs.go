@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -159,5 +160,8 @@ func staysInUse(c workload.Certificate, now time.Time) bool {
 	if c.Trusted && now.Before(c.Until) {
 		return true
 	}
-	return !now.Before(c.From) && now.Before(c.RenewAt())
+	// A master that doubts its clock backdates a certificate so far that RenewAt has passed when it is issued.
+	expiresSoon := c.Until.Sub(now) <= pki.HostLifetime/3
+	due := expiresSoon && !now.Before(c.RenewAt())
+	return !now.Before(c.From) && !due
 }
