@@ -96,7 +96,7 @@ func TestTokensAreListedExpiredAndDeleted(t *testing.T) {
 		t.Error("a key that is none was accepted")
 	}
 	c.wall.advance(60 * 24 * time.Hour)
-	c.Master.opts.Clock = must[*pki.Clock](t)(pki.NewClock(pki.ClockOptions{Wall: func() time.Time { return time.Now().AddDate(10, 0, 0) }}))
+	c.Master.opts.Clock = must[*pki.Clock](t)(pki.NewClock(pki.ClockOptions{Build: time.Now(), Wall: func() time.Time { return time.Now().AddDate(10, 0, 0) }}))
 	if list := must[[]auth.JoinRecord](t)(c.ListTokens(t.Context())); len(list) > 0 || kept() != 2 {
 		t.Errorf("with an untrusted clock, %d tokens are shown and %d kept", len(list), kept())
 	}

@@ -306,7 +306,14 @@ func (c *Clock) sound() bool {
 	if wall.After(c.build.Add(plausibleSpan)) || wall.Before(floor.Add(-clockTolerance)) {
 		return false
 	}
-	return wall.Sub(floor) <= maxAbsence || c.synced()
+	return !c.farAhead()
+}
+
+// farAhead reports whether the system clock is more than maxAbsence ahead of the floor, and no time server confirms it.
+// oldestBuild is no evidence of that, because a binary without a build time may be of any later year.
+func (c *Clock) farAhead() bool {
+	hasEvidence := c.floor.After(oldestBuild)
+	return hasEvidence && c.wall().Round(0).Sub(c.floorNow()) > maxAbsence && !c.synced()
 }
 
 // ExpectPeers records that there are other masters. Until one of them or a time server confirms the time, new
@@ -372,7 +379,7 @@ func (c *Clock) follow(t time.Time) {
 
 // isSuspect reports whether the system clock is far ahead of the floor and unconfirmed.
 func (c *Clock) isSuspect() bool {
-	return c.confirmed.IsZero() && c.wall().Round(0).Sub(c.floorNow()) > maxAbsence && !c.synced()
+	return c.confirmed.IsZero() && c.farAhead()
 }
 
 // Doubt returns the reason why the system clock is not trusted, or "" if there is none.

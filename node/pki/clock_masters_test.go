@@ -165,3 +165,14 @@ func TestDoubtingMasterReachesTheOthers(t *testing.T) {
 		t.Error("a certificate that has ended was accepted by a clock that is confirmed")
 	}
 }
+
+func TestBinaryWithoutABuildTimeDoubtsItsClockOnlyWithEvidence(t *testing.T) {
+	c := newClock(t, wallAt(built.AddDate(5, 0, 0)))
+	if doubt := c.Doubt(); doubt != "" || !c.Say().Sound {
+		t.Errorf("without a verified time: doubt %q and reading %+v, want a sound clock", doubt, c.Say())
+	}
+	c.Raise(built)
+	if c.Doubt() == "" || c.Say().Sound {
+		t.Error("the clock is trusted five years after the last verified time")
+	}
+}

@@ -238,8 +238,10 @@ func TestRenewsInTimeAfterYearsOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startRenewal(t, DefaultLifetime)
 		defer r.stop()
-		off := time.Until(r.ca.clock.Now().AddDate(2, 0, 0))
+		lastSeen := r.ca.clock.Now().Add(time.Second)
+		off := time.Until(lastSeen.AddDate(2, 0, 0))
 		r.ca.clock = newClock(t, func() time.Time { return time.Now().Add(off) })
+		r.ca.clock.Raise(lastSeen)
 		r.setShift(2 * 365 * day)
 		for range 12 {
 			if n := r.pass(20 * day); n > 1 {
