@@ -73,11 +73,11 @@ func (c *cluster) shapes() {
 		starts int
 		waits  []string
 	}{
-		{"camera", 0, []string{"recorder-1.* all 10 nodes: are not attic, which the service is pinned to"}},
-		{"gitea", 1, []string{"gitea-db-1.* all 10 nodes: have no volume gitea-postgres"}},
+		{"camera", 0, []string{"recorder/1 .* all 10 nodes: are not attic, which the service is pinned to"}},
+		{"gitea", 1, []string{"db/1 .* all 10 nodes: have no volume gitea-postgres"}},
 		{"home-assistant", 0, []string{
-			"homeassistant-1.* all 10 nodes: have no /dev/serial/by-id/usb-dresden_elektronik_ConBee_II-if00",
-			"zwave-js-1.* all 10 nodes: are not cellar, which the service is pinned to",
+			"homeassistant/1 .* all 10 nodes: have no /dev/serial/by-id/usb-dresden_elektronik_ConBee_II-if00",
+			"zwave-js/1 .* all 10 nodes: are not cellar, which the service is pinned to",
 		}},
 		{"iot-stack", 15, nil},
 		{"jobs", 6, nil},
@@ -89,7 +89,7 @@ func (c *cluster) shapes() {
 		{"static-site", 2, nil},
 		{"stream-stack", 12, nil},
 		{"web-database", 2, nil},
-		{"wireguard", 0, []string{"wireguard-1.* all 10 nodes: do not meet node.labels.public==yes"}},
+		{"wireguard", 0, []string{"wireguard/1 .* all 10 nodes: do not meet node.labels.public==yes"}},
 	} {
 		got := c.expect(asks, ok(s.waits...), "env", "NEXTCLOUD_DB_PASSWORD=secret", "GRAFANA_PASSWORD=secret",
 			"piccolo", "deploy", "--dry-run", "-f", "/root/shapes/"+s.file+".yaml")
