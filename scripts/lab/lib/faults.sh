@@ -48,7 +48,8 @@ cmd_thaw() {
     # The nsenter of a `lab exec` stopped together with its command.
     local pid parent
     for pid in $(pids_named "${2:-piccolo}"); do
-      parent=$(awk '/^PPid:/ { print $2 }' "/proc/$pid/status")
+      # A thawed process may exit at once.
+      parent=$(awk '/^PPid:/ { print $2 }' "/proc/$pid/status" 2>/dev/null) || continue
       if [[ $(cat "/proc/$parent/comm" 2>/dev/null) == nsenter ]]; then kill -s CONT "$parent"; fi
     done
   fi
