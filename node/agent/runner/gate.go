@@ -17,6 +17,9 @@ const briefRun = 10 * time.Second
 // disabled is the reason of an instance whose enable rules are off.
 var disabled = workload.Text{Plain: "disabled by its rule"}
 
+// runInterrupted is the error of a run that an earlier daemon may have started, and whose result is unknown.
+var runInterrupted = workload.Text{Plain: "interrupted when the node or its daemon went down"}
+
 // Job is a request for one run of an instance with workload.GateJob. It names a slot, because the instance may be
 // replaced before the run starts.
 type Job struct {
@@ -121,11 +124,23 @@ func (w *Runner) claim(u *unit) {
 	switch {
 	case u.runs(), !j.Resume.IsZero() && !u.ctr.StartedAt.Before(j.Resume):
 		u.jobStarted()
-	case j.SameBoot: // Podman knows of no start, so the run was still waiting
-	case !j.Resume.IsZero() && u.want.Spec.Restart.Policy == workload.RestartNo:
-		// Podman may have lost the record of the start.
-		j.problem = workload.Say("interrupted when the node or its daemon went down")
+	case w.mayHaveRun(j) && u.want.Spec.Restart.Policy == workload.RestartNo:
+		j.problem = runInterrupted
 	}
+}
+
+// mayHaveRun reports whether an earlier daemon may have started a job, in a container that need not exist any more.
+func (w *Runner) mayHaveRun(j *job) bool {
+	if j.Resume.IsZero() {
+		return false
+	}
+	if !j.SameBoot || !w.seen { // a power cut can erase Podman's record of a start
+		return true
+	}
+	return slices.ContainsFunc(w.inherited, func(c podman.Container) bool {
+		ofService := c.Labels[workload.LabelApp] == j.App && c.Labels[workload.LabelService] == j.Service
+		return ofService && c.Labels[workload.LabelSlot] == j.Slot && !c.StartedAt.Before(j.Resume)
+	})
 }
 
 // jobStarted records that the container's current run belongs to the unit's job, if it has one.
@@ -187,8 +202,11 @@ func (w *Runner) awaitUnit(j *job, late bool) {
 	at := slices.IndexFunc(w.order, func(u *unit) bool {
 		return j.isFor(u.want) && (!w.stoppedLocally(u) || u.want.Wait != "")
 	})
+	gone := at < 0 && (late || w.now >= j.began+briefRun)
 	switch {
-	case at < 0 && (late || w.now >= j.began+briefRun):
+	case gone && w.mayHaveRun(j): // after NotStarted, another node would repeat the run
+		w.endJob(j, runInterrupted)
+	case gone:
 		w.endJob(j, workload.Say(NotStarted))
 	case late:
 		u := w.order[at]

@@ -257,6 +257,47 @@ func TestInterruptedJobFollowsItsRestartPolicy(t *testing.T) {
 	}
 }
 
+// The masters pass a run that has not started to the job's new node, so a wrong NotStarted would repeat it.
+func TestResumedJobWithoutItsInstanceIsNotRepeated(t *testing.T) {
+	restart := func(r *rig) { r.stop(); r.start() }
+	powerCut := func(r *rig) { r.powerCut(podman.StateCreated) }
+	job, stopped, waiting := dump(), dump(), dump()
+	stopped.Stopped = true
+	waiting.Stopped = true
+	waiting.Wait = "its volume is being moved"
+	for name, c := range map[string]struct {
+		before    workload.Instance
+		interrupt func(*rig)
+		after     []workload.Instance
+		problem   string
+		starts    int
+	}{
+		"power cut, stopped":      {job, powerCut, []workload.Instance{stopped}, "interrupted", 1},
+		"power cut, removed":      {job, powerCut, nil, "interrupted", 1},
+		"daemon restart, stopped": {job, restart, []workload.Instance{stopped}, "interrupted", 1},
+		"daemon restart, removed": {job, restart, nil, "interrupted", 1},
+		"daemon restart, updated": {job, restart, []workload.Instance{dump(env("V", "2"))}, "interrupted", 1},
+		"daemon restart, waiting": {waiting, restart, []workload.Instance{waiting}, NotStarted, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				requested := time.Now()
+				r.applyPlan(c.before)
+				r.request(time.Hour, time.Time{})
+				r.after(time.Second)
+				c.interrupt(r)
+				r.applyPlan(c.after...)
+				r.after(time.Second)
+				ended := r.request(time.Hour, requested)
+				r.after(time.Second)
+				r.applyPlan()
+				r.after(time.Minute)
+				ended(c.problem, c.starts)
+			})
+		})
+	}
+}
+
 // A run that still waits for its dependency is not lost when the daemon restarts, as it does for a promotion.
 func TestWaitingJobSurvivesDaemonRestart(t *testing.T) {
 	run(t, func(r *rig) {

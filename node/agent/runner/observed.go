@@ -28,9 +28,12 @@ func (w *Runner) setObserved(s podman.Snapshot) {
 	if !s.Up {
 		return
 	}
-	w.seen = true
 	ignored := func(c podman.Container) bool { return !w.belongsToCluster(c) || c.Labels[labelOneOff] == w.id }
 	w.picture = slices.DeleteFunc(slices.Clone(s.Containers), ignored)
+	if !w.seen {
+		w.inherited = slices.Clone(w.picture)
+	}
+	w.seen = true
 	w.observeSteps()
 	if w.planned {
 		w.assign(back)

@@ -160,6 +160,8 @@ type Runner struct {
 	now             time.Duration
 	next            time.Duration // earliest deadline, or 0 for none
 	turns           int           // counts unit state changes
+	// inherited is the first picture, which shows what earlier daemons started.
+	inherited []podman.Container
 	// impaired holds the reasons passed to Impair, by dependency and container ID.
 	impaired map[string]map[string]string
 	// addresses is the last argument of SetAddresses.
