@@ -83,8 +83,18 @@ deploy_home() {
   piccolo exec mqtt -- mosquitto_pub -t garage/door -m closed -r -q 1
 }
 
-# protect VOLUME adds a copy to a volume in compose.yaml.
-protect() { sed -i "s/^  $1:\$/&\n    x-piccolo: {copies: 1}/" compose.yaml; }
+# protect VOLUME... adds a copy to volumes of the running project. The first deploy must not have copies: the masters
+# would place its disks and its other services concurrently, so the nodes in a transcript would vary.
+protect() {
+  local volume
+  for volume; do
+    sed -i "s/^  $volume:\$/&\n    x-piccolo: {copies: 1}/" compose.yaml
+  done
+  piccolo deploy
+  for volume; do
+    await_protected "$volume"
+  done
+}
 
 await_protected() { await 'State +protected' piccolo volume show "$1"; }
 await_database() { await 'accepting' piccolo exec db -- pg_isready; }
