@@ -97,11 +97,12 @@ func (f *forgetter) removed() (names []string) {
 	}
 	for _, app := range f.h.Apps() {
 		record, _, _ := f.h.Rollout(app.Name)
-		was, ok := f.seen[app.Name]
-		// Either shows that the app was removed and deployed again since it was last seen.
-		revisionsRestarted := ok && app.Revision <= was.Revision && app.CreatedAt.After(was.CreatedAt)
+		was := f.seen[app.Name]
+		// Each of these shows that the app was removed and deployed again since it was last seen.
+		revisionsRestarted := record.Revision < was.Revision
+		revisionReplaced := app.Revision == was.Revision && !app.CreatedAt.Equal(was.CreatedAt)
 		seenBeforeFirstRevision := 0 < was.Revision && was.Revision < record.FirstRevision
-		if revisionsRestarted || seenBeforeFirstRevision {
+		if revisionsRestarted || revisionReplaced || seenBeforeFirstRevision {
 			names = append(names, app.Name)
 		}
 		f.seen[app.Name] = workload.App{Revision: app.Revision, CreatedAt: app.CreatedAt}
