@@ -52,6 +52,7 @@ type Images interface {
 	Image(r imageref.Ref) (workload.Image, bool)
 	FindImage(ref string) (found workload.Image, ok bool)
 	SameImage(a, b workload.Image) bool
+	StoredAfter(i workload.Image, app workload.App) bool
 	Resolve(ctx context.Context, r imageref.Ref) (workload.Image, error)
 	Repin(s *workload.Service, to workload.Image) error
 	PutImageInTerm(ctx context.Context, term store.Term, i workload.Image) error

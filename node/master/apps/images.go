@@ -67,6 +67,14 @@ func (m *Manager) FindImage(ref string) (found workload.Image, ok bool) {
 	return found, ok
 }
 
+// StoredAfter reports whether an image was last written after a revision of an app. It uses the store's order, because
+// a clock may have been set in between.
+func (m *Manager) StoredAfter(i workload.Image, app workload.App) bool {
+	image, _ := m.images.Get(i.ID())
+	revision, _ := m.revisions.Get(revisionKey(app.Name, app.Revision))
+	return image.Revision > revision.Revision
+}
+
 // imageUsers returns a function that lists the apps that use an image in a stored revision. A reference without a
 // digest uses the newest image.
 func (m *Manager) imageUsers() func(workload.Image) []string {

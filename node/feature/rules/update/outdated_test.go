@@ -131,6 +131,11 @@ func TestAnswersOfRemovedAppsAreForgotten(t *testing.T) {
 }
 
 func TestFailedUpdateWithoutRuleRevertsTheTag(t *testing.T) {
+	t.Run("steady clock", func(t *testing.T) { testFailedUpdate(t, 0) })
+	t.Run("clock set back", func(t *testing.T) { testFailedUpdate(t, -time.Hour) })
+}
+
+func testFailedUpdate(t *testing.T, clockStep time.Duration) {
 	s := start(t)
 	good, bad := s.current, image(2, "linux/amd64")
 	s.Main.Run().Report(func(p workload.Plan, r *workload.Report) {
@@ -150,6 +155,7 @@ func TestFailedUpdateWithoutRuleRevertsTheTag(t *testing.T) {
 	s.pull(good)
 	runtest.Until(t, "revision 2 runs", func() bool { return s.Master.Apps().Apps()[0].Running == 2 })
 
+	s.Skip(clockStep)
 	s.current = bad
 	s.Must(s.update("web"))
 	runtest.Until(t, "the tag refers to the good image again", func() bool {

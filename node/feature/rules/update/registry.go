@@ -1,6 +1,7 @@
 package update
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -24,8 +25,18 @@ type sighting struct {
 	Image workload.Image `json:"image"`
 	// Since is when the leader first saw the tag with this content.
 	Since time.Time `json:"since"`
+	// Pinned is the PushedAt of the image that the cluster had for the tag at that moment. Unlike Since, it precedes
+	// that of every later deploy, whatever the clocks say. It is zero in the records of earlier releases.
+	Pinned time.Time `json:"pinned,omitzero"`
 	// Rejected lists the services, as APP/SERVICE, that were rolled back from the image. It outlasts their revisions.
 	Rejected []string `json:"rejected,omitempty"`
+}
+
+// misdated reports whether Since is from a clock that has been corrected, so that a wait cannot count from it.
+func (s sighting) misdated(now time.Time) bool {
+	wasAhead := s.Since.After(now)
+	wasBehind := s.Since.Before(s.Pinned) && now.After(s.Pinned)
+	return wasAhead || wasBehind
 }
 
 // request is the outcome of the last request for a tag.
@@ -37,12 +48,15 @@ type request struct {
 
 func keyOf(tag string) string { return workload.ImageID(tag, "") }
 
-// latest returns the sighting of a tag. It returns false if there is none, or if a deploy has since resolved the tag to
-// another digest, which may be newer.
+// latest returns the sighting of a tag. It returns false if there is none, if it is misdated, or if a deploy has since
+// resolved the tag to another digest, which may be newer.
 func (u *updater) latest(tag string) (sighting, bool) {
 	row, ok := u.seen.Get(keyOf(tag))
 	pinned, _ := u.h.Images().FindImage(tag)
-	return row.Value, ok && (u.h.Images().SameImage(pinned, row.Value.Image) || !pinned.PushedAt.After(row.Value.Since))
+	seen := row.Value
+	deployedSince := pinned.PushedAt.After(cmp.Or(seen.Pinned, seen.Since))
+	superseded := deployedSince && !u.h.Images().SameImage(pinned, seen.Image)
+	return seen, ok && !superseded && !seen.misdated(u.h.Now())
 }
 
 // ask refreshes the sighting of a tag, unless the last request was too recent. It downloads the manifest and writes to
@@ -64,11 +78,13 @@ func (u *updater) ask(ctx context.Context, w records.Writer, ref imageref.Ref, m
 		next = time.Now().Add(retry.After)
 	}
 	if have, ok := u.latest(tag); err == nil && (!ok || have.Image.Digest != image.Digest) {
-		seen := sighting{Image: image, Since: u.h.Now().UTC()}
+		pinned, _ := u.h.Images().FindImage(tag)
+		seen := sighting{Image: image, Since: u.h.Now().UTC(), Pinned: pinned.PushedAt}
 		if u.h.Images().SameImage(have.Image, image) {
 			seen.Rejected = have.Rejected
 			if ok {
 				seen.Since = have.Since
+				seen.Pinned = have.Pinned
 			}
 		}
 		put := u.seen.Put(keyOf(tag), row.Revision, seen)

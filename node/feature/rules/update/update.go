@@ -111,7 +111,7 @@ func (u *updater) act(ctx context.Context, c action.Call) (string, error) {
 				tag, s.Since.Format(time.RFC3339)))
 		case v.misses == 0:
 			wanted[r.Service] = s.Image
-		case !c.Manual && now.Before(v.retryAt()):
+		case !c.Manual && v.paused(now):
 		case oldest.IsZero() || v.tried.Before(oldest):
 			again = map[string]workload.Image{r.Service: s.Image}
 			oldest = v.tried
@@ -293,7 +293,7 @@ func (u *updater) revert(ctx context.Context, term store.Term, good workload.App
 		tried := failed.Service(s.Name)
 		old, known := u.h.Images().Image(ref)
 		triedPinned := known && tried != nil && tried.Spec.Image == bad
-		if triedPinned && !used[bad] && !pinned.PushedAt.After(failed.CreatedAt) {
+		if triedPinned && !used[bad] && !u.h.Images().StoredAfter(pinned, failed) {
 			if err := u.h.Images().PutImageInTerm(ctx, term, old); err != nil {
 				return err
 			}

@@ -21,8 +21,12 @@ type verdict struct {
 
 func (v verdict) available() bool { return !v.current && !v.rejected }
 
-// retryAt returns when to try the image again. The pause doubles, because each attempt displaces a revision.
-func (v verdict) retryAt() time.Time { return v.tried.Add(askEvery << v.misses / 2) }
+// paused reports whether it is too early to try the image again. The pause doubles, because each attempt displaces a
+// revision. It ends if the clock is set back.
+func (v verdict) paused(now time.Time) bool {
+	elapsed := now.Sub(v.tried)
+	return 0 <= elapsed && elapsed < askEvery<<v.misses/2
+}
 
 // judge returns the verdict for a service of the app's standing revision.
 func (u *updater) judge(app workload.App, service string, seen sighting) verdict {
