@@ -72,8 +72,19 @@ func (a *app) mustAddRow(promise string) (row int) {
 // isRunning checks a command's claim that the database runs now.
 func (a *app) isRunning() {
 	d := a.detail()
-	if a.backedUp && !a.disturbed.Load() && slices.ContainsFunc(d.Services, func(s workload.ServiceStatus) bool { return s.Name == "db" && s.Runs == 0 }) {
+	noneRuns := func(s workload.ServiceStatus) bool { return s.Name == "db" && s.Runs == 0 }
+	if !a.backedUp || a.disturbed.Load() || !slices.ContainsFunc(d.Services, noneRuns) {
+		return
+	}
+	// A daemon restarts to change its role, and does not report meanwhile. So the database itself must answer, at once.
+	unreported := func(in workload.InstanceStatus) bool {
+		return in.Service == "db" && in.Why().Code == workload.ReasonDaemonStopped
+	}
+	if !a.rolesChange.Load() || !slices.ContainsFunc(d.Instances, unreported) {
 		fail(greenIsTrue, "the command succeeded, but the database does not run: %s %s", d.State, d.Reason)
+	}
+	if _, err := a.ask(a.Port, "version"); err != nil {
+		fail(greenIsTrue, "the database does not answer while its node changes its role: %v", err)
 	}
 }
 
