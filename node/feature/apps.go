@@ -8,7 +8,6 @@ import (
 	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/node/workload/placement"
-	"piccolo.io/piccolo/store"
 )
 
 // These interfaces are the parts of [apps.Manager] that features may use. Its methods have the documentation.
@@ -52,10 +51,8 @@ type Images interface {
 	Image(r imageref.Ref) (workload.Image, bool)
 	FindImage(ref string) (found workload.Image, ok bool)
 	SameImage(a, b workload.Image) bool
-	StoredAfter(i workload.Image, app workload.App) bool
 	Resolve(ctx context.Context, r imageref.Ref) (workload.Image, error)
 	Repin(s *workload.Service, to workload.Image) error
-	PutImageInTerm(ctx context.Context, term store.Term, i workload.Image) error
 }
 
 // Deployer changes apps. It checks no permissions and writes no audit entries.

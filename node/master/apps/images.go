@@ -67,14 +67,6 @@ func (m *Manager) FindImage(ref string) (found workload.Image, ok bool) {
 	return found, ok
 }
 
-// StoredAfter reports whether an image was last written after a revision of an app. It uses the store's order, because
-// a clock may have been set in between.
-func (m *Manager) StoredAfter(i workload.Image, app workload.App) bool {
-	image, _ := m.images.Get(i.ID())
-	revision, _ := m.revisions.Get(revisionKey(app.Name, app.Revision))
-	return image.Revision > revision.Revision
-}
-
 // imageUsers returns a function that lists the apps that use an image in a stored revision. A reference without a
 // digest uses the newest image.
 func (m *Manager) imageUsers() func(workload.Image) []string {
@@ -119,12 +111,6 @@ func (m *Manager) imageUsers() func(workload.Image) []string {
 // unused image gets a new push time.
 func (m *Manager) PutImage(ctx context.Context, i workload.Image) (workload.Image, bool, error) {
 	return m.putImage(ctx, i)
-}
-
-// PutImageInTerm is PutImage for the leader.
-func (m *Manager) PutImageInTerm(ctx context.Context, term store.Term, i workload.Image) error {
-	_, _, err := m.putImage(ctx, i, store.WithTerm(term))
-	return err
 }
 
 func (m *Manager) putImage(

@@ -292,13 +292,25 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	for _, move := range decided.Moves {
 		m.publishWork(move)
 	}
-	return again, errors.Join(o.keepPaths(ctx, decided.Paths, pathsSeen), o.keepRollouts(ctx, decided.Rollouts))
+	return again, errors.Join(
+		o.keepPaths(ctx, decided.Paths, pathsSeen),
+		o.keepRollouts(ctx, situation.Targets, decided.Rollouts),
+	)
 }
 
-// keepRollouts writes changed rollouts and deletes those of removed apps.
-func (o *leaderTerm) keepRollouts(ctx context.Context, rollouts map[string]workload.Rollout) error {
+// keepRollouts writes changed rollouts and deletes those of removed apps. The same transaction reverts the tags of a
+// failed image update, because the user's next command may resolve them, or replace the failed revision.
+func (o *leaderTerm) keepRollouts(
+	ctx context.Context,
+	targets []placement.Target,
+	rollouts map[string]workload.Rollout,
+) error {
 	m := o.m
-	ops := []store.Op{o.scheduleFence()}
+	tags, _, err := m.moveTags(m.tagsToRevert(targets, rollouts), nil)
+	if err != nil {
+		return err
+	}
+	ops := append([]store.Op{o.scheduleFence()}, tags...)
 	for _, r := range m.rollouts.All() {
 		if !m.apps.Has(r.Key) {
 			ops = append(ops, m.rollouts.Collection.OpDelete(r.Key, r.Revision))
@@ -323,6 +335,9 @@ func (o *leaderTerm) keepRollouts(ctx context.Context, rollouts map[string]workl
 	for _, r := range changed {
 		m.opts.Logger.Info("app state changed",
 			"app", r.App, "state", r.State, "revision", r.Revision, "reason", r.Reason)
+	}
+	if len(tags) > 0 { // the transaction need not contain a rollout
+		return m.opts.Fresh(ctx)
 	}
 	return m.rollouts.Wait(ctx, revision)
 }

@@ -158,9 +158,14 @@ func testFailedUpdate(t *testing.T, clockStep time.Duration) {
 	s.Skip(clockStep)
 	s.current = bad
 	s.Must(s.update("web"))
-	runtest.Until(t, "the tag refers to the good image again", func() bool {
-		pinned, _ := s.Master.Apps().FindImage(tag)
-		return pinned.Digest == good.Digest
+	runtest.Until(t, "the update is rolled back", func() bool {
+		record, rollout, _ := s.Master.Apps().Rollout("shop")
+		return rollout.WentBack(record)
 	})
+	// The user's next command may come at once, and replace or remove the failed revision.
+	s.Must(s.Master.Fresh(t.Context()))
+	if pinned, _ := s.Master.Apps().FindImage(tag); pinned.Digest != good.Digest {
+		t.Errorf("after the rollback, the tag refers to %s, want %s", pinned.Digest, good.Digest)
+	}
 	s.wantStates(StateOutdated, StateRolledBack)
 }

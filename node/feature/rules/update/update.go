@@ -18,7 +18,6 @@ import (
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/imageref"
-	"piccolo.io/piccolo/store"
 )
 
 type updater struct {
@@ -225,21 +224,18 @@ func (u *updater) alerts() (out []workload.Alert) {
 	return out
 }
 
-// tidy deletes the sightings that no rule needs. For updates that were rolled back, it notes that and reverts the tags.
+// tidy deletes the sightings that no rule needs. In the others, it notes which services were rolled back.
 func (u *updater) tidy(ctx context.Context, w records.Writer) (again time.Duration) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	hasRules := len(u.seen.All())+len(u.asked) > 0
-	if !hasRules && !slices.ContainsFunc(u.h.Apps(), u.wasRolledBack) {
+	if !hasRules {
 		return 0
 	}
-	all := u.h.Apps()
 	tags := map[string]bool{}
-	used := map[string]bool{}
 	rejected := map[string][]string{}
-	for _, app := range all {
+	for _, app := range u.h.Apps() {
 		for _, s := range app.Services {
-			used[s.Spec.Image] = true
 			if !s.Does(workload.DoUpdate) && !s.Does(workload.DoCheck) {
 				continue
 			}
@@ -265,39 +261,5 @@ func (u *updater) tidy(ctx context.Context, w records.Writer) (again time.Durati
 			again = time.Minute
 		}
 	}
-	for _, app := range all {
-		if u.revert(ctx, w.Term, app, used) != nil {
-			again = time.Minute
-		}
-	}
 	return again
-}
-
-// wasRolledBack reports whether app runs in place of a later revision that has failed.
-func (u *updater) wasRolledBack(app workload.App) bool {
-	record, _, _ := u.h.Rollout(app.Name)
-	return record.Revision != app.Revision
-}
-
-// revert points the tags of a rolled-back update at the images of good again. Otherwise the next deploy of any app with
-// such a tag would get the image that failed. It skips tags whose new image is in use or was deployed again since.
-func (u *updater) revert(ctx context.Context, term store.Term, good workload.App, used map[string]bool) error {
-	_, failed, err := u.h.Revisions().App(good.Name)
-	if err != nil || failed.Revision == good.Revision || !failed.IsImageUpdate() {
-		return nil
-	}
-	for _, s := range good.Services {
-		ref, _ := imageref.Parse(s.Spec.Image)
-		pinned, _ := u.h.Images().FindImage(ref.Tagged())
-		bad := pinned.Ref + "@" + pinned.Digest
-		tried := failed.Service(s.Name)
-		old, known := u.h.Images().Image(ref)
-		triedPinned := known && tried != nil && tried.Spec.Image == bad
-		if triedPinned && !used[bad] && !u.h.Images().StoredAfter(pinned, failed) {
-			if err := u.h.Images().PutImageInTerm(ctx, term, old); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }
