@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -37,6 +38,19 @@ type job struct {
 	Options Options `json:"options,omitzero"`
 	// Delivery is set for the jobs on project files.
 	Delivery Delivery `json:"delivery,omitzero"`
+
+	// status leads from the privileged command to its caller.
+	status io.Writer
+}
+
+// checkAwaited returns an error if the job's caller has given up. The privileged command outlives its caller and may be
+// slow to start, so it could otherwise undo the work of a later job.
+func (j job) checkAwaited() error {
+	if j.status == nil {
+		return nil
+	}
+	_, err := io.WriteString(j.status, " ") // JSON may start with white space
+	return err
 }
 
 // result is the outcome of a job.
@@ -50,7 +64,7 @@ type result struct {
 // Main runs the job in arg, which is JSON. It reads or writes the archive on in or out, and writes the
 // result to status.
 func Main(ctx context.Context, arg string, in io.Reader, out, status io.Writer) error {
-	var j job
+	j := job{status: status}
 	if err := json.Unmarshal([]byte(arg), &j); err != nil {
 		return api.Invalidf("invalid job: %w", err)
 	}
@@ -106,6 +120,7 @@ func runPrivileged(ctx context.Context, program string, j job, in io.Reader, out
 		}
 	}
 	status, _ := io.ReadAll(io.LimitReader(ours[2], maxStatus)) // a failed read leaves invalid JSON
+	status = bytes.TrimSpace(status)
 	if json.Unmarshal(status, &r) != nil {
 		return r, causeOr(ctx, api.Unavailablef("piccolo %s ended unexpectedly: %.300q", Command, status).
 			WithHint("check that the node has enough free memory"))

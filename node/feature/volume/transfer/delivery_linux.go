@@ -97,6 +97,9 @@ func (j job) onProject(ctx context.Context, in io.Reader, out io.Writer) (skippe
 		return "", err
 	}
 	defer unlock()
+	if err := j.checkAwaited(); err != nil {
+		return "", err
+	}
 	switch j.Do {
 	case doDeliver:
 		return p.deliver(in)

@@ -97,8 +97,22 @@ func unpin(err error, pinned, dir string) error {
 // change runs a job that replaces or removes path.
 func (j job) change(ctx context.Context, path string, in io.Reader) (kept string, err error) {
 	staging := path + newSuffix + j.ID
+	if j.Do == doDiscard {
+		return "", removeAll(path, []string{staging, staging + stagedRecordSuffix})
+	}
+
+	// These are listed before the check, so that they cannot include the files of a later job.
+	leftovers := siblings(path, newSuffix)
+	replaced := siblings(path, oldSuffix)
+	if err := j.checkAwaited(); err != nil {
+		return "", err
+	}
+
 	switch j.Do {
 	case doStage:
+		if err := removeAll(path, leftovers); err != nil {
+			return "", err
+		}
 		return "", stage(ctx, path, staging, in, j.Options)
 	case doCommit:
 		if j.Options.Record {
@@ -113,16 +127,10 @@ func (j job) change(ctx context.Context, path string, in io.Reader) (kept string
 			return "", err
 		}
 		return kept, disk.SyncDir(filepath.Dir(path))
-	case doDiscard:
-		return "", cmp.Or(os.RemoveAll(staging), os.RemoveAll(staging+stagedRecordSuffix))
 	case doRemoveOld:
-		return "", removeDurably(path, slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix)))
+		return "", removeDurably(path, slices.Concat(leftovers, replaced))
 	case doRemove:
-		paths := slices.Concat(
-			siblings(path, newSuffix),
-			siblings(path, oldSuffix),
-			[]string{path + recordSuffix, path},
-		)
+		paths := slices.Concat(leftovers, replaced, []string{path + recordSuffix, path})
 		return "", removeDurably(path, paths)
 	}
 	return "", api.Invalidf("unknown job %.40q", j.Do)
@@ -157,7 +165,8 @@ func removeDurably(place string, paths []string) error {
 	return disk.SyncDir(filepath.Dir(place))
 }
 
-// removeAll deletes paths. It renames each one first, so that an interruption leaves no partial copy under its name.
+// removeAll deletes paths. It renames each one first, so that no partial copy is ever found under its name: neither
+// after an interruption, nor by a commit that is still running.
 func removeAll(place string, paths []string) error {
 	for _, path := range paths {
 		err := filepath.WalkDir(path, func(below string, d fs.DirEntry, err error) error {
@@ -237,9 +246,6 @@ func (h *head) Write(b []byte) (int, error) {
 
 // stage extracts an archive to a new directory and syncs it. It leaves nothing behind if it fails.
 func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (err error) {
-	if err := removeAll(path, siblings(path, newSuffix)); err != nil {
-		return err
-	}
 	if free, _, err := disk.Space(filepath.Dir(path)); err == nil && o.Size > 0 && free-Reserve < o.Size {
 		return api.Conflictf("not enough disk space for %s: %s needed, %s free",
 			path, op.Bytes(o.Size+Reserve), op.Bytes(free)).

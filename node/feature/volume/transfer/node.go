@@ -100,20 +100,21 @@ func replyTo(w io.Writer) func(result, error) error {
 }
 
 // Here returns the node on which this process runs.
-func Here(n *feature.Node) Node { return Node{local{Node: n, measuring: new(keyedLock)}.runGuarded} }
+func Here(n *feature.Node) Node { return Node{local{Node: n, running: new(keyedLock)}.runGuarded} }
 
 type local struct {
 	*feature.Node
-	measuring *keyedLock
+	running *keyedLock
 }
 
 // runGuarded runs a job so that it ends, and frees its slot, even if its file system hangs.
 func (n local) runGuarded(ctx context.Context, j job, in io.Reader, out io.Writer) (result, error) {
 	path := cmp.Or(j.Place.Image, j.Place.Path, n.PodmanRoot)
 	return hostpath.Work(ctx, n.Paths, path, func(ctx context.Context) (result, error) {
-		if j.Do == doStat {
-			// A measurement may also hang on a mount below the path, so each place may block only one thread.
-			done, err := n.measuring.lock(ctx, j.Place.String())
+		// A measurement may also hang on a mount below the path, so each place may block only one thread.
+		// An interrupted import removes the volume that it has created, which the next one must not use meanwhile.
+		if j.Do == doStat || j.Do == doStage {
+			done, err := n.running.lock(ctx, j.Do+" "+j.Place.String())
 			if err != nil {
 				return result{}, err
 			}

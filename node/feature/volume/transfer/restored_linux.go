@@ -62,12 +62,13 @@ func (j job) commitRestored(ctx context.Context, pinned, staging string) (kept s
 		return "", err
 	}
 	defer unlock()
+	// Only a backup has a record. It is read first, because the caller discards it if the commit is interrupted.
+	text, _ := os.ReadFile(staging + stagedRecordSuffix)
 	if kept, err = commit(pinned, staging, j.Options); err != nil {
 		return "", err
 	}
 	defer os.Remove(staging + stagedRecordSuffix)
 	var archived version
-	text, _ := os.ReadFile(staging + stagedRecordSuffix) // only a backup has one
 	if json.Unmarshal(text, &archived) != nil || len(archived.Files) == 0 {
 		return kept, p.keepRestored()
 	}
