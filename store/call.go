@@ -126,6 +126,10 @@ func try[R any](
 				results <- result{err: ErrClosed}
 			}
 		}()
+		if m.stopping() { // the panic would leave a lock held, on which the next call would wait forever
+			results <- result{err: etcderrors.ErrStopped}
+			return
+		}
 		m.countVoters()
 		r, err := fn(ctx, m.client)
 		results <- result{r: r, err: err}

@@ -60,3 +60,11 @@ func SlowCall(ctx context.Context, m *Member, d time.Duration) error {
 	_, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (struct{}, error) { return struct{}{}, sleep(ctx, d) })
 	return err
 }
+
+// LateRead is the attempt of a call that began just before the member stopped. It reads every local record.
+func LateRead(ctx context.Context, m *Member) error {
+	_, err := try(ctx, m, m.opts.RequestTimeout, func(ctx context.Context, c *clientv3.Client) (*clientv3.GetResponse, error) {
+		return c.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithSerializable())
+	})
+	return err
+}
