@@ -87,6 +87,8 @@ func TestBadCards(t *testing.T) {
 	c.piccolo(c.master, ok(), "volume snapshot shop/data second")
 	c.damage(mirror, "SECOND")
 	writer.PowerCut()
+	// A writer that returns at once can keep its role, and then nothing reads the bad blocks of the copy.
+	c.commitsOn(mirror)
 	writer.Start()
 	c.survived("bad blocks on the copy, and a power cut of the writer")
 	c.shows(c.master, "alert ls", mirror.Name+" has returned wrong data.*VolumeDamaged")
