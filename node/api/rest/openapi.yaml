@@ -2313,6 +2313,19 @@ paths:
       summary: Make a snapshot of a volume
       tags: [apps]
       x-permission: apps:write
+  /api/v1/volumes/{volume}/started:
+    get:
+      description: Continues the wait for the services after a move or restore whose result has Starting set. Repeating a restore instead would set aside what the services have written since. Like those operations, it reports services that fail or take minutes as progress, and succeeds.
+      operationId: awaitVolumeServices
+      parameters:
+        - {in: path, name: volume, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Wait for the services of a moved or restored volume
+      tags: [apps]
+      x-permission: apps:read
   /api/v1/volumes/{volume}/takeover:
     post:
       description: Makes a copy the writer of a blocked volume, although it may lack acknowledged writes. A node that returns with such writes keeps them as a stale snapshot.
@@ -3676,6 +3689,7 @@ components:
       properties:
         bytes: {type: integer}
         from: {description: '`from` and `to` are node names. `from` is empty if nothing was copied.', type: string}
+        starting: {description: '`starting` means that the master could not finish waiting for the services. `to` continue the wait, request /api/v1/volumes/{volume}/started.', type: boolean}
         to: {type: string}
         volumes: {description: '`volumes` lists the volumes that moved together, as APP/NAME.', items: {type: string}, type: array}
       required: [volumes, to, bytes]
@@ -4218,6 +4232,7 @@ components:
         replaced: {description: '`replaced` is the path on that node of the previous contents, if there were any.', type: string}
         skipped: {description: '`skipped` is the reason why the volume was left alone.', type: string}
         snapshot: {description: '`snapshot` has the previous contents of a protected volume.', type: string}
+        starting: {description: '`starting` means that the master could not finish waiting for the services. To continue the wait, request /api/v1/volumes/{volume}/started.', type: boolean}
         time: {description: '`time` is that of the restored state.', format: date-time, type: string}
         volume: {type: string}
       required: [volume]

@@ -70,6 +70,8 @@ type board struct {
 	disk atomic.Pointer[mirror.Disk]
 	// busy prevents unmounting. ran is set once the service has run here.
 	busy, ran atomic.Bool
+	// slow keeps the service from finishing its start.
+	slow atomic.Bool
 }
 
 func startShop(t *testing.T, p workload.Protection) *cluster {
@@ -120,6 +122,9 @@ func (b *board) report(p workload.Plan, r *workload.Report) {
 		if !i.Stopped {
 			s.State = workload.StateRunning
 			b.ran.Store(true)
+		}
+		if !i.Stopped && b.slow.Load() {
+			s.State = workload.StateStarting
 		}
 		r.Instances = append(r.Instances, s)
 	}

@@ -191,6 +191,10 @@ func runMove(ctx context.Context, c op.Doer, r struct {
 		}
 	}
 	m, err := Move.Call(ctx, c, r.MoveRequest)
+	if err == nil && m.Starting {
+		m.Starting = false
+		err = continueWaiting(ctx, c, m.Volumes)
+	}
 	return op.Output{Value: m, Text: m.String()}, err
 }
 

@@ -33,6 +33,9 @@ type Moved struct {
 	From  string `json:"from,omitempty"`
 	To    string `json:"to"`
 	Bytes int64  `json:"bytes"`
+	// Starting means that the master could not finish waiting for the services. To continue the wait, request
+	// /api/v1/volumes/{volume}/started.
+	Starting bool `json:"starting,omitempty"`
 }
 
 // Move stops the services of a volume, copies all their volumes to another node and starts them there. The source
@@ -64,6 +67,7 @@ func (s *server) move(ctx context.Context, p auth.Principal, r MoveRequest) (Mov
 	if cause := context.Cause(ctx); errors.Is(cause, op.ErrInterrupted) && Move.Repeatable(r) {
 		return out, cause // another master continues the wait
 	}
+	out.Starting = ctx.Err() != nil
 	return out, nil
 }
 

@@ -73,6 +73,9 @@ type Restored struct {
 	Recreated bool `json:"recreated,omitempty"`
 	// Skipped is the reason why the volume was left alone.
 	Skipped string `json:"skipped,omitempty"`
+	// Starting means that the master could not finish waiting for the services. To continue the wait, request
+	// /api/v1/volumes/{volume}/started.
+	Starting bool `json:"starting,omitempty"`
 }
 
 // Restore replaces volumes with an earlier state. Their services stop meanwhile, and the previous contents are kept.
@@ -178,6 +181,9 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 		}
 	}
 	s.places.AwaitStart(ctx, replaced)
+	for i := range out {
+		out[i].Starting = ctx.Err() != nil && slices.Contains(replaced, out[i].Volume)
+	}
 	return out, volumebackup.Join(failures)
 }
 
@@ -564,6 +570,17 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 		return out, err
 	}
 	done, err := Restore.Call(ctx, c, r)
+	var starting []string
+	for i := range done {
+		if done[i].Starting {
+			starting = append(starting, done[i].Volume)
+			done[i].Starting = false
+		}
+	}
+	if err == nil {
+		err = continueWaiting(ctx, c, starting)
+	}
+
 	out = op.Output{Value: done, Text: "No volumes have backups.", Columns: []string{"VOLUME", "NODE", "RESULT"}}
 	for _, d := range done {
 		result := "restored to its state of " + d.Time.Local().Format(time.DateTime)

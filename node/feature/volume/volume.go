@@ -43,6 +43,7 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, List, s.list)
 	op.Handle(h.Router, Show, s.show)
 	op.Handle(h.Router, Move, s.move)
+	op.HandleAction(h.Router, AwaitStart, s.awaitStart)
 	op.HandleAction(h.Router, Export, s.export)
 	op.Handle(h.Router, Import, s.importArchive)
 	op.Handle(h.Router, deploy.ListPaths, s.paths)
