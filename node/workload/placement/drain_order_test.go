@@ -192,3 +192,53 @@ func TestStartAwaitsTheStop(t *testing.T) {
 		t.Error("the stopped container does not start")
 	}
 }
+
+// TestDrainWaitsForAnUpdateThatScalesDown: a surplus instance does not move, because the update will remove it. If the
+// update fails instead, the instance moves after the rollback. In neither case is the drain stuck.
+func TestDrainWaitsForAnUpdateThatScalesDown(t *testing.T) {
+	for name, clients := range map[string][]workload.Service{
+		"fewer replicas":  {service("web", "v1", 1)},
+		"removed service": nil,
+	} {
+		for _, image := range []string{"v2", "slow-v2", "bad-crash"} {
+			for _, node := range []string{"n-1", "n-2"} {
+				t.Run(name+"/"+image+"/"+node, func(t *testing.T) {
+					s := newSim(board(1, 2048), board(2, 2048))
+					s.deploy(app("shop", service("db", "v1", 1, data("d")), service("web", "v1", 3)))
+					s.turns(10)
+					s.deploy(app("shop", append(clients, service("db", image, 1, data("d")))...))
+					s.turn()
+					s.boards[node].Node.Status = topology.StatusMaintenance
+					for turn := range slowPull + 20 {
+						for _, step := range s.situation().Drain(node) {
+							if step.Action == placement.DrainStays {
+								t.Fatalf("turn %d: %s stays: %s", turn, step.Instance, step.Why)
+							}
+						}
+						s.turn()
+					}
+					for _, i := range s.boards[node].plan {
+						if !i.Stopped {
+							t.Errorf("%s still runs on the drained node", i.ID)
+						}
+					}
+				})
+			}
+		}
+	}
+}
+
+func TestDrainDoesNotWaitForAPausedUpdate(t *testing.T) {
+	s := newSim(board(1, 2048), board(2, 2048))
+	pinned := func(s *workload.Service) { s.Placement.Node = "board1" }
+	pauses := func(s *workload.Service) { s.Update.FailureAction = workload.FailurePause }
+	s.deploy(app("shop", service("db", "v1", 1, pinned), service("web", "v1", 2)))
+	s.turns(10)
+	s.deploy(app("shop", service("db", "bad-crash", 1, pinned, pauses)))
+	if s.turns(20); state(s, "shop") != workload.RolloutPaused {
+		t.Fatalf("the rollout is %s", state(s, "shop"))
+	}
+	if steps := s.situation().Drain("n-2"); len(steps) != 1 || steps[0].Action != placement.DrainStays {
+		t.Errorf("got %+v, want an instance that stays", steps)
+	}
+}

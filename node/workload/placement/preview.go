@@ -200,7 +200,8 @@ type DrainStep struct {
 }
 
 // Drain returns what would happen to a node's instances if it entered Maintenance, or what remains to be done if it
-// already has. It omits finished jobs and stopped instances, and returns no steps for a lost node.
+// already has. It omits finished jobs, stopped instances and those that an update is about to remove. It returns no
+// steps for a lost node.
 func (s Situation) Drain(node string) []DrainStep {
 	out := []DrainStep{}
 	at := slices.IndexFunc(s.Boards, func(b Board) bool { return b.Node.ID == node })
@@ -209,7 +210,8 @@ func (s Situation) Drain(node string) []DrainStep {
 	}
 	s = s.inMaintenance(node)
 	b := &s.Boards[at]
-	rest := s.Preview()
+	settled := s
+	rest := settled.converge()
 	kept := map[string]workload.Instance{}
 	waiting := map[string]string{}
 	elsewhere := map[string]string{}
@@ -226,6 +228,7 @@ func (s Situation) Drain(node string) []DrainStep {
 		waiting[workload.SlotName(p.App, p.Service, p.Slot)] = p.Reason
 	}
 	bound := s.bound(node)
+	surplus := settled.surplus(node)
 	for _, i := range b.Assigned {
 		st := b.Statuses[i.ID]
 		slot := slotOf(i)
@@ -241,6 +244,8 @@ func (s Situation) Drain(node string) []DrainStep {
 		case now.Stopped, bound[i.ID]: // the latter stops once the others have moved
 			step.Action = DrainStops
 			step.Why = whyBound(i, b.Node)
+		case surplus[i.ID]:
+			continue
 		default:
 			step.Action = DrainStays
 			step.Why = cmp.Or(waiting[slot], "its replacement is not ready yet")
@@ -271,6 +276,20 @@ func (s Situation) bound(node string) map[string]bool {
 	for _, it := range s.plan().boardOf(node).items {
 		if it.immovable() {
 			ids[it.ID] = true
+		}
+	}
+	return ids
+}
+
+// surplus returns the IDs of the node's instances that only wait for the outcome of an update. They are removed if it
+// succeeds, and can move if it is rolled back.
+func (s Situation) surplus(node string) map[string]bool {
+	ids := map[string]bool{}
+	p := s.plan()
+	for _, it := range p.boardOf(node).items {
+		a := it.slot.service.app
+		if a.rollout.State == workload.RolloutUpdating && slices.Contains(it.slot.service.extra, it.slot) {
+			ids[it.ID] = p.hasViable(a)
 		}
 	}
 	return ids
