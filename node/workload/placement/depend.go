@@ -114,6 +114,11 @@ func (it *item) missing() []string {
 	if it.status.Failures == 0 || it.toStop() {
 		return nil
 	}
+	return it.dependenciesDown()
+}
+
+// dependenciesDown returns the instance's direct and indirect dependencies that do not serve, in sorted order.
+func (it *item) dependenciesDown() []string {
 	var out []string
 	seen := map[string]bool{}
 	for queue := slices.Clone(it.DependsOn); len(queue) > 0; queue = queue[1:] {
