@@ -188,10 +188,12 @@ func (w *Runner) keepsVolumes(u *unit) bool {
 }
 
 // anonymousInUse returns a reason if another planned instance of the unit's slot has the anonymous volumes. Two
-// containers must not write to them at once.
+// containers must not write to them at once. That also holds before the slot has recorded any: if each container got
+// its own, the next update could inherit those of the one that was discarded.
 func (w *Runner) anonymousInUse(u *unit) string {
 	slot := slotOf(*u.want)
-	if u.ctr != nil || len(w.Anonymous().of(slot)) == 0 {
+	oneOff := u.want.Service == ""
+	if u.ctr != nil || oneOff {
 		return ""
 	}
 	for _, o := range w.order {

@@ -110,3 +110,25 @@ func TestNewAppInheritsNothingFromARemovedOne(t *testing.T) {
 		}
 	})
 }
+
+// An update arrives while the first revision's image is still being pulled, so nothing is known of its volumes.
+func TestTwoNewInstancesOfASlotGetOneVolume(t *testing.T) {
+	run(t, func(r *rig) {
+		r.engine.images["db"] = podman.Image{ID: "i-db", Volumes: []string{"/data"}}
+		withImage := func(i *workload.Instance) { i.Spec.Image = "db" }
+		first := instance("db", env("V", "1"), withImage)
+		second := instance("db", env("V", "2"), withImage)
+		r.applyPlan(first, second)
+		r.after(time.Minute)
+		r.applyPlan(second)
+		r.after(time.Minute)
+
+		if got := len(r.engine.volumes); got != 1 {
+			t.Errorf("got %d volumes, want 1", got)
+		}
+		mounted := r.engine.named(second.ID).VolumeAt["/data"]
+		if list := r.Anonymous(); len(list) != 1 || list[0].Name != mounted || list[0].Old() {
+			t.Errorf("got the records %+v, want only %s as the current volume", list, mounted)
+		}
+	})
+}
