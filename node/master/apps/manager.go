@@ -241,6 +241,7 @@ func (m *Manager) Changed() {
 // Run publishes the status of apps and instances after each change, until ctx is done.
 func (m *Manager) Run(ctx context.Context) error {
 	published := map[[2]string]any{}
+	var before []workload.AppStatus
 	for {
 		now := make(map[[2]string]any, len(published))
 		publish := func(kind, key string, value any) {
@@ -257,9 +258,9 @@ func (m *Manager) Run(ctx context.Context) error {
 				}
 			}
 		}
-		instances := m.Instances("")
 		at := m.opts.Now()
-		apps := m.describeAll(instances)
+		apps, instances := m.confirmedOverview(ctx, before)
+		before = apps
 		// The instances come first: a watcher that stops at an app's verdict must have seen what led to it.
 		for _, i := range instances {
 			publish("instance", i.Node+"/"+i.ID, i)
@@ -270,6 +271,7 @@ func (m *Manager) Run(ctx context.Context) error {
 			publish("app", a.Name, a)
 			_, left := a.Judge(instances, at)
 			again = loop.Earlier(again, left)
+			again = loop.Earlier(again, returnWait(a, at))
 		}
 		publishRemovals("app")
 		published = now

@@ -1,7 +1,9 @@
 package apps
 
 import (
+	"context"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/node/workload"
 )
@@ -63,5 +65,60 @@ func TestVerdictAwaitsAReturnedNode(t *testing.T) {
 	next.Revision, next.State = 2, workload.StateBackOff
 	if got := c.describe(record.Value, []workload.InstanceStatus{old, next}); got.Verdict != workload.VerdictPending {
 		t.Errorf("got verdict %s in state %s", got.Verdict, got.State)
+	}
+}
+
+// A node returns after a long absence. Its report ends the rollout before the node is Ready again.
+func TestVerdictAwaitsAReconnectedNode(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, false)
+	node := c.ready("a")
+	for _, x := range []struct {
+		name, node string
+		ended      time.Duration
+		want       workload.Verdict
+	}{
+		{"it has reconnected", node.ID, 0, workload.VerdictPending},
+		{"it stays lost with a session", node.ID, returnTime, workload.VerdictDegraded},
+		{"it has no session", "n-away", 0, workload.VerdictDegraded},
+	} {
+		s := workload.AppStatus{Name: "shop", State: workload.AppDegraded, Since: c.now().Add(-x.ended)}
+		lost := []workload.InstanceStatus{
+			{App: "shop", Node: x.node, State: workload.StateLost, Since: c.now().Add(-time.Hour)},
+		}
+		if got := c.verdict(workload.AppRecord{}, workload.Rollout{}, s, lost); got != x.want {
+			t.Errorf("%s: got verdict %s, want %s", x.name, got, x.want)
+		}
+	}
+}
+
+// After `app stop` and `app start`, a master has the plan that resumes an instance, but not yet the report of its stop.
+func TestVerdictIsConfirmedWithCurrentMirrors(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, false)
+	node := c.ready("a")
+	c.mustPutApp(named("shop", nil))
+	putRow(t, c.rollouts, "shop", workload.Rollout{App: "shop", Revision: 1, Good: 1, State: workload.RolloutDone})
+	report := func(state workload.InstanceState) {
+		i := workload.InstanceStatus{ID: "db", App: "shop", Service: "a", Slot: "1", State: state, Halted: !state.Runs()}
+		putRow(t, c.opts.Reports, node.ID, workload.Report{Node: node.ID, Instances: []workload.InstanceStatus{i}})
+	}
+	lagging := New(c.opts)
+	lagging.apps = c.apps
+	lagging.revisions = c.revisions
+	lagging.rollouts = c.rollouts
+	lagging.opts.Fresh = func(context.Context) error {
+		report(workload.StateStopped)
+		return nil
+	}
+	report(workload.StateHealthy)
+
+	before := lagging.Apps()
+	if apps, _ := lagging.confirmedOverview(t.Context(), before); apps[0].Verdict != workload.VerdictSucceeded {
+		t.Fatalf("a verdict that has not changed: got %s, want succeeded without a wait", apps[0].Verdict)
+	}
+	before[0].Verdict = workload.VerdictPending
+	if apps, _ := lagging.confirmedOverview(t.Context(), before); apps[0].Verdict != workload.VerdictPending {
+		t.Errorf("a verdict from an outdated report: got %s, want pending", apps[0].Verdict)
 	}
 }
