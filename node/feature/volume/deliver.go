@@ -2,9 +2,11 @@ package volume
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"io"
 	"maps"
 	"slices"
@@ -12,6 +14,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
@@ -87,8 +90,9 @@ func (s *server) onHolders(
 		if err != nil { // removed
 			continue
 		} else if n.Lost() {
-			return api.Unavailablef("cannot compare %s: its node %s is lost", d.Plain, n.Name).
+			lost := api.Unavailablef("cannot compare %s: its node %s is lost", d.Plain, n.Name).
 				WithHint("deploy again when the node is back")
+			return cmp.Or[error](s.places.Restarting(n.ID), lost)
 		}
 		if err := topology.Understood([]topology.Node{n}, workload.DeliveryFormat, "file deliveries"); err != nil {
 			return err
@@ -169,7 +173,7 @@ func (s *server) compareFiles(
 	}
 
 	// A failed comparison fails the deploy if the user's choices or edits would be dropped. An app that has never had a
-	// delivery is deployed with a warning instead.
+	// delivery is deployed with a warning instead, unless the client is going to repeat the comparison.
 	switch {
 	case err == nil:
 		out := decideDelivery(r, unchanged, nodes)
@@ -180,12 +184,20 @@ func (s *server) compareFiles(
 		return out, nil
 	case !r.Paths().IsZero():
 		return unchanged, err
-	case current == "" && r.Conflicts == "":
-		unchanged.Skipped = api.Classify(err).Message
+	case current == "" && r.Conflicts == "" && !errors.Is(err, op.ErrInterrupted):
+		unchanged.Skipped = skipReason(api.Classify(err))
 	case tree.DigestOf(current) != r.Digest:
 		return unchanged, err
 	}
 	return unchanged, nil
+}
+
+// skipReason returns the text of the warning for a failed comparison.
+func skipReason(err *api.Error) string {
+	if err.Hint == "" {
+		return err.Message
+	}
+	return err.Message + "; " + err.Hint
 }
 
 // writersOfName returns, by app, the services that write or wrote to the given name in their app's own space.

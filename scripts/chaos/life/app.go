@@ -164,7 +164,12 @@ func (a *app) save(f file) string {
 // deploy deploys a file that works.
 func (a *app) deploy(f file) {
 	a.backedUp = a.backedUp && f.Copies == a.want.Copies
-	a.run("%s", a.save(f)).expect(0)
+	command := a.save(f)
+	out := a.run("%s", command).expect(0).out
+	// A removed app is deployed with a warning while the node with its files is lost. The user follows that advice.
+	if strings.Contains(out, "deploy again when the node is back") {
+		a.piccolo("%s", command)
+	}
 	a.deployed(f)
 	a.isRunning()
 }
