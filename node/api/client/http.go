@@ -56,7 +56,7 @@ type HTTPOptions struct {
 	// Token is an optional API token.
 	Token auth.Secret
 	// Timeout limits each call except Watch, including retries. The default is 15s, because a list with metrics waits
-	// up to 5s for the nodes.
+	// up to 5s for the nodes. A read that times out gets the same time again at the next master.
 	Timeout time.Duration
 	// Silence is how long a stream may be idle before it is considered lost. The default is 40s; the server sends a
 	// keepalive every 15s.
@@ -173,13 +173,30 @@ func (c *HTTP) Do(ctx context.Context, method, path string, in, out any) (asOf *
 			return nil, api.Invalidf("encode the request: %w", err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
-	defer cancel()
-	err = c.repeat(ctx, reads(method, path), func() (err error) {
-		asOf, err = c.once(ctx, method, path, body, out)
-		return err
+	read := reads(method, path)
+	err = c.failOver(ctx, read, func() error {
+		ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
+		defer cancel()
+		return c.repeat(ctx, read, func() (err error) {
+			asOf, err = c.once(ctx, method, path, body, out)
+			return err
+		})
 	})
 	return asOf, err
+}
+
+// failOver makes a call. If it is a read that a master has left unanswered, failOver makes it once more at the next
+// master. One that loses power does not close its connections, so only the timeout reveals the loss.
+func (c *HTTP) failOver(ctx context.Context, read bool, call func() error) error {
+	err := call()
+	unanswered := errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, errUnreachable)
+	hasFallback := len(c.dialer.masters) > 1
+	if !read || !unanswered || !hasFallback || ctx.Err() != nil {
+		return err
+	}
+	c.dialer.skip(c.dialer.last.Load())
+	c.Close()
+	return call()
 }
 
 // reads reports whether a request changes nothing.
@@ -267,12 +284,14 @@ func (c *HTTP) once(ctx context.Context, method, path string, body []byte, out a
 	return readAsOf(res), nil
 }
 
-// send is like sendOnce, but repeats a request that has not started.
+// send is like sendOnce, but repeats a request that has not started, and a read that got no response.
 func (c *HTTP) send(ctx context.Context, method, path string, head http.Header) (res *http.Response, err error) {
-	err = c.repeat(ctx, false, func() (err error) {
+	read := reads(method, path)
+	attempt := func() (err error) {
 		res, err = c.sendOnce(ctx, method, path, nil, head)
 		return err
-	})
+	}
+	err = c.failOver(ctx, read, func() error { return c.repeat(ctx, false, attempt) })
 	return res, err
 }
 

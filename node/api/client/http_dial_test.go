@@ -6,7 +6,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
@@ -128,4 +130,50 @@ func TestStoppingMasterIsSkipped(t *testing.T) {
 	if err := connect().Watch(t.Context(), nil, "", func(feed.Change) error { return enough }); err != enough {
 		t.Errorf("a stream returned %v", err)
 	}
+}
+
+// A master that loses power during a request neither responds nor closes the connection.
+func TestMasterFallsSilentDuringARequest(t *testing.T) {
+	t.Parallel()
+	c := start(t)
+	ended := t.Context().Done()
+	silent := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-ended }))
+	silent.TLS = c.Main.ServerTLS()
+	silent.StartTLS()
+	t.Cleanup(silent.Close)
+	other, _, _ := c.Serve()
+	run := func(name string, test func(*testing.T, *client.HTTP)) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, newHTTP(t, client.HTTPOptions{
+				Server:    silent.URL,
+				Fallbacks: []string{"https://" + other.Addr().String()},
+				TLS:       c.ClientTLS(nil),
+				Token:     c.Token,
+				Timeout:   3 * time.Second,
+			}))
+		})
+	}
+
+	run("a read fails over", func(t *testing.T, x *client.HTTP) {
+		_, err := x.Nodes(t.Context())
+		must(t, err)
+	})
+	run("a watch fails over", func(t *testing.T, x *client.HTTP) {
+		enough := api.Conflictf("enough")
+		if err := x.Watch(t.Context(), nil, "", func(feed.Change) error { return enough }); err != enough {
+			t.Errorf("got %v, want an event", err)
+		}
+	})
+	run("a download fails over", func(t *testing.T, x *client.HTTP) {
+		var body strings.Builder
+		must(t, x.Stream(t.Context(), http.MethodGet, "/api/v1/nodes", nil, &body))
+		if !strings.Contains(body.String(), c.Main.ID) {
+			t.Errorf("got %q, want the list of nodes", &body)
+		}
+	})
+	run("a change is not sent twice", func(t *testing.T, x *client.HTTP) {
+		_, err := x.Do(t.Context(), http.MethodDelete, "/api/v1/apps/shop", nil, nil)
+		isError(t, err, api.KindUnavailable, "may or may not have taken effect")
+	})
 }

@@ -22,19 +22,22 @@ func (c *HTTP) Stream(ctx context.Context, method, path string, in, out any) err
 	if _, uploads := in.(io.Reader); uploads {
 		return c.streamOnce(ctx, method, path, in, out)
 	}
+	read := reads(method, path)
 	to, downloads := out.(io.Writer)
 	if !downloads {
-		return c.repeat(ctx, reads(method, path), func() error { return c.streamOnce(ctx, method, path, in, out) })
+		attempt := func() error { return c.streamOnce(ctx, method, path, in, out) }
+		return c.failOver(ctx, read, func() error { return c.repeat(ctx, read, attempt) })
 	}
 	var late error
 	w := &ownWriter{w: to}
-	err := c.repeat(ctx, false, func() error {
+	attempt := func() error {
 		err := c.streamOnce(ctx, method, path, in, w)
 		if w.used { // another attempt would append to the first one's bytes
 			late, err = err, nil
 		}
 		return err
-	})
+	}
+	err := c.failOver(ctx, read, func() error { return c.repeat(ctx, false, attempt) })
 	return cmp.Or(err, late)
 }
 
