@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// resumeLimit is how long Resume waits for a daemon that restarts.
-	resumeLimit = 30 * time.Second
+	// resumeLimit is how long Resume waits for a daemon that restarts. It exceeds the time for which a lost node is
+	// expected back (master.Expected), so that the last attempt gets the cluster's final answer.
+	resumeLimit = 45 * time.Second
 	// Only the start of an attempt counts as waiting. One that lasts longer is doing the command's work.
 	attemptStart = 5 * time.Second
 )
