@@ -24,6 +24,8 @@ type AnonymousVolume struct {
 	Left time.Time `json:"left,omitzero"`
 	// Next means that this old copy replaces the slot's volume in the next container.
 	Next bool `json:"next,omitempty"`
+	// Incoming means that it is a copy from another node that may be incomplete. No container has had it.
+	Incoming bool `json:"incoming,omitempty"`
 	// Problem is why its files could not be copied into the protected data above Target.
 	Problem string `json:"problem,omitempty"`
 }
@@ -171,7 +173,9 @@ func (w *Runner) recordAnonymousOf(u *unit) {
 	i := u.instance()
 	w.recordAnonymous(func(a Anonymous) Anonymous {
 		for target, name := range anonymousOf(u.ctr, i) {
-			if at := a.Index(name); i.Service != "" && (at < 0 || a[at].Old() && u.runs()) {
+			at := a.Index(name)
+			unrecorded := at < 0 || a[at].Incoming // the latest list was not saved
+			if i.Service != "" && (unrecorded || a[at].Old() && u.runs()) {
 				a = a.use(w.opts.Now(), AnonymousVolume{Name: name, Slot: slotOf(i), Target: target})
 			}
 		}

@@ -34,10 +34,11 @@ const (
 	maxReported = 200
 )
 
-// request asks a node to delete a volume, or to pass volumes to the next containers of their slots.
+// request asks a node to delete a volume, to expect one, or to pass volumes to the next containers of their slots.
 type request struct {
-	Remove string           `json:"remove,omitempty"`
-	Next   runner.Anonymous `json:"next,omitempty"`
+	Remove string                  `json:"remove,omitempty"`
+	Expect *runner.AnonymousVolume `json:"expect,omitempty"`
+	Next   runner.Anonymous        `json:"next,omitempty"`
 }
 
 // keeper is the runner.Keeper of a node.
@@ -49,11 +50,13 @@ type keeper struct {
 	changed   chan struct{}
 	// deleting keeps a request from choosing an old copy that is being pruned.
 	deleting sync.Mutex
+	// expected holds the names of the incoming volumes whose master is still connected. deleting guards it.
+	expected map[string]bool
 }
 
 // ServeNode adds the part that runs on every node.
 func ServeNode(n *feature.Node) {
-	k := &keeper{Node: n, here: transfer.Here(n), changed: make(chan struct{}, 1)}
+	k := &keeper{Node: n, here: transfer.Here(n), changed: make(chan struct{}, 1), expected: map[string]bool{}}
 	k.protected.Store(&map[string][]string{})
 	n.Runner.SetKeeper(k)
 	n.OnPlan(name, func(part json.RawMessage) {
@@ -102,10 +105,13 @@ func (k *keeper) Enclose(ctx context.Context, volume, dir, sub string, replace b
 	return k.here.Mark(ctx, to)
 }
 
-func (k *keeper) handle(ctx context.Context, body json.RawMessage, _ io.ReadWriter) error {
+func (k *keeper) handle(ctx context.Context, body json.RawMessage, s io.ReadWriter) error {
 	var r request
 	if err := json.Unmarshal(body, &r); err != nil {
 		return err
+	}
+	if r.Expect != nil {
+		return k.expect(ctx, *r.Expect, s)
 	}
 	k.deleting.Lock()
 	defer k.deleting.Unlock()
@@ -116,6 +122,9 @@ func (k *keeper) handle(ctx context.Context, body json.RawMessage, _ io.ReadWrit
 		return k.remove(ctx, r.Remove)
 	}
 	for _, v := range r.Next {
+		if k.abandoned().Index(v.Name) >= 0 { // it may be partly deleted
+			return api.Interruptedf("the transfer of %s was interrupted", v.Target).WithHint("try again")
+		}
 		if exists, err := k.here.Exists(ctx, transfer.Place{Volume: v.Name}); err != nil || !exists {
 			return cmp.Or[error](err, api.NotFoundf("the old copy of %s has been deleted", v.Target))
 		}
@@ -126,8 +135,11 @@ func (k *keeper) handle(ctx context.Context, body json.RawMessage, _ io.ReadWrit
 // withNext returns list with next as the only volumes that wait for their slots and targets.
 func withNext(list, next runner.Anonymous) runner.Anonymous {
 	for _, v := range next {
-		if list.Index(v.Name) < 0 {
+		if at := list.Index(v.Name); at < 0 {
 			list = append(list, v)
+		} else if list[at].Old() {
+			list[at].Slot = v.Slot // the copy of a slot that no longer exists goes to another one
+			list[at].Incoming = false
 		}
 		for i, o := range list {
 			if o.Slot == v.Slot && o.Target == v.Target && o.Old() {
@@ -154,7 +166,9 @@ func (k *keeper) remove(ctx context.Context, volume string) error {
 // run prunes, reports and announces the old copies after each change.
 func (k *keeper) run(ctx context.Context) error {
 	announced := k.Runner.Anonymous()
-	for loop.Wait(ctx, k.changed, 0) {
+	retry := k.removeAbandoned(ctx)
+	for loop.Wait(ctx, k.changed, retry) {
+		retry = k.removeAbandoned(ctx)
 		list := k.prune(ctx)
 		k.report(list)
 		for _, v := range list {
@@ -177,7 +191,7 @@ func (k *keeper) event(v runner.AnonymousVolume, text ...any) {
 
 // report reports the current volumes, and the newest old copies that fit.
 func (k *keeper) report(list runner.Anonymous) {
-	list = slices.Clone(list)
+	list = slices.DeleteFunc(slices.Clone(list), func(v runner.AnonymousVolume) bool { return v.Incoming })
 	for i := 0; len(list) > maxReported && i < len(list); i++ {
 		if list[i].Old() {
 			list = slices.Delete(list, i, i+1)
@@ -191,7 +205,7 @@ func (k *keeper) report(list runner.Anonymous) {
 }
 
 // prunable reports whether v is an old copy that no container is about to receive. Only such a volume may be pruned.
-func prunable(v runner.AnonymousVolume) bool { return v.Old() && !v.Next }
+func prunable(v runner.AnonymousVolume) bool { return v.Old() && !v.Next && !v.Incoming }
 
 // prune deletes the old copies that are empty or surplus, and returns the volumes that exist.
 func (k *keeper) prune(ctx context.Context) runner.Anonymous {

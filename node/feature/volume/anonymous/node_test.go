@@ -52,3 +52,12 @@ func TestOnlyOneCopyIsNext(t *testing.T) {
 		t.Errorf("got %+v", list)
 	}
 }
+
+func TestCopyOfAnotherSlotOnTheSameNodeBecomesNext(t *testing.T) {
+	list := copies("a")
+	list[0].Slot = "shop/db/2"
+	list = withNext(list, copies("a"))
+	if len(list) != 1 || !list[0].Next || list[0].Slot != "shop/db/1" {
+		t.Errorf("got %+v, want the copy to wait for slot 1", list)
+	}
+}

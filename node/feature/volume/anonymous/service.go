@@ -204,30 +204,23 @@ func (s *Service) Pass(ctx context.Context, volumes []Volume, to topology.Node) 
 	}
 
 	var r request
-	var made []transfer.Place
-	dest := transfer.On(s.h, to.ID)
-	defer func() {
-		if err == nil {
-			return
-		}
-		for _, place := range made {
-			dest.Abandon(ctx, place)
-		}
-	}()
-
 	for _, v := range volumes {
 		if v.Node.ID != to.ID {
+			original := v
 			id := make([]byte, 32) // as Podman names them
 			rand.Read(id)
-			into := transfer.Place{Volume: hex.EncodeToString(id), App: v.App}
-			made = append(made, into)
-			if err := s.copy(ctx, v, to, into); err != nil {
+			v.Node = to
+			v.AnonymousVolume = runner.AnonymousVolume{
+				Name: hex.EncodeToString(id), Slot: v.Slot, Target: v.Target, Left: s.h.Now(),
+			}
+			announcement, err := s.announce(ctx, v)
+			if err != nil {
 				return nil, err
 			}
-			v.Name = into.Volume
-			v.Node = to
-			v.Left = s.h.Now()
-			v.Problem = ""
+			defer announcement.Close()
+			if err := s.copy(ctx, original, to, transfer.Place{Volume: v.Name, App: v.App}); err != nil {
+				return nil, err
+			}
 		}
 		r.Next = append(r.Next, v.AnonymousVolume)
 		passed = append(passed, v)

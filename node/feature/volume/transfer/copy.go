@@ -18,11 +18,3 @@ func Copy(ctx context.Context, from Node, source Place, to Node, into Place, o O
 	go func() { _ = w.CloseWithError(from.Export(ctx, source, out)) }()
 	return to.Stage(ctx, into, r, o)
 }
-
-// Abandon deletes a place that a failed operation has created, even if ctx is done. If that fails, it is listed as a
-// volume without an app.
-func (n Node) Abandon(ctx context.Context, p Place) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardTimeout)
-	defer cancel()
-	_ = n.Remove(ctx, p)
-}
