@@ -17,9 +17,9 @@ import (
 	"piccolo.io/piccolo/node/cli"
 )
 
-// sourceVersion is the version of the latest release. Builds of later commits append their commit to it; see
+// sourceVersion is the version of the release. Builds of all other commits append their commit to it; see
 // docs/dev/releasing.md.
-const sourceVersion = "1.0.0-rc.1"
+const sourceVersion = "1.0.0"
 
 // archivedCommit begins with a commit and its Unix time if the source comes from `git archive`.
 //
