@@ -77,6 +77,10 @@ func (a App) whyDown(s Service, instances []InstanceStatus, rollingOut bool) Tex
 		}
 		troubled = troubled || !i.onTheWay() || i.Failures > 0
 	}
+	// A deploy assigns the new revision to a node in maintenance, which does not start it until it is resumed.
+	if placed != nil && absent != nil && placed.Node == absent.Node && placed.State == StatePending {
+		placed = nil
+	}
 	switch {
 	case rollingOut && !troubled:
 		return Text{}
