@@ -238,7 +238,19 @@ func TestDrainDoesNotWaitForAPausedUpdate(t *testing.T) {
 	if s.turns(20); state(s, "shop") != workload.RolloutPaused {
 		t.Fatalf("the rollout is %s", state(s, "shop"))
 	}
-	if steps := s.situation().Drain("n-2"); len(steps) != 1 || steps[0].Action != placement.DrainStays {
-		t.Errorf("got %+v, want an instance that stays", steps)
+	steps := s.situation().Drain("n-2")
+	if len(steps) != 1 || steps[0].Action != placement.DrainStays {
+		t.Fatalf("got %+v, want an instance that stays", steps)
+	}
+	status := placement.JudgeDrain("n-2", steps, nil, nil)
+	const hint = "deploy a correction, or run `piccolo app rollback shop`"
+	if status.State != placement.DrainStuck || status.Hint != hint {
+		t.Fatalf("the drain is %s with the hint %q, want stuck with %q", status.State, status.Hint, hint)
+	}
+
+	s.deploy(app("shop", service("db", "v1", 1, pinned), service("web", "v1", 2)))
+	s.turns(20)
+	if steps := s.situation().Drain("n-2"); len(steps) != 1 || steps[0].Action != placement.DrainMoves {
+		t.Errorf("after the correction, got %+v, want an instance that moves", steps)
 	}
 }

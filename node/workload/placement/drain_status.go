@@ -69,6 +69,7 @@ func JudgeDrain(node string, steps []DrainStep, instances []workload.InstanceSta
 	out := DrainStatus{State: DrainDone, Instances: []DrainProgress{}}
 	var stay []string
 	var fails *workload.InstanceStatus
+	pausedApp := ""
 	for _, slot := range slices.Compact(slots) {
 		p, next := progressOf(node, stepOf[slot], bySlot[slot], unplaced)
 		p.Slot = slot
@@ -77,6 +78,8 @@ func JudgeDrain(node string, steps []DrainStep, instances []workload.InstanceSta
 		case p.State == DrainDone:
 		case keepsFailing(next):
 			fails = &next
+		case p.State == DrainStuck && stepOf[slot].paused:
+			pausedApp = stepOf[slot].App
 		case p.State == DrainStuck && next.Node == "":
 			stay = append(stay, p.Service())
 		default:
@@ -91,6 +94,10 @@ func JudgeDrain(node string, steps []DrainStep, instances []workload.InstanceSta
 		out.State = DrainStuck
 		out.Reason = "no other node can run " + strings.Join(slices.Compact(stay), ", ") + ", which keeps running there"
 		out.Hint = "free up capacity on another node, or stop the app with `piccolo app stop`"
+	} else if out.State == DrainDone && pausedApp != "" {
+		out.State = DrainStuck
+		out.Reason = "the update of app " + pausedApp + " is paused, and the instances that it removes keep running there"
+		out.Hint = "deploy a correction, or run `piccolo app rollback " + pausedApp + "`"
 	}
 	return out
 }

@@ -197,6 +197,8 @@ type DrainStep struct {
 	ToName string `json:"to_name,omitempty"`
 	// Why is the reason that the instance stops or stays, or what it loses by moving.
 	Why string `json:"why,omitempty"`
+	// paused means that the instance stays only because the update that removes it is paused.
+	paused bool
 }
 
 // Drain returns what would happen to a node's instances if it entered Maintenance, or what remains to be done if it
@@ -244,8 +246,12 @@ func (s Situation) Drain(node string) []DrainStep {
 		case now.Stopped, bound[i.ID]: // the latter stops once the others have moved
 			step.Action = DrainStops
 			step.Why = whyBound(i, b.Node)
-		case surplus[i.ID]:
+		case surplus[i.ID] == workload.RolloutUpdating:
 			continue
+		case surplus[i.ID] == workload.RolloutPaused:
+			step.Action = DrainStays
+			step.Why = "the update that removes it is paused"
+			step.paused = true
 		default:
 			step.Action = DrainStays
 			step.Why = cmp.Or(waiting[slot], "its replacement is not ready yet")
@@ -281,18 +287,19 @@ func (s Situation) bound(node string) map[string]bool {
 	return ids
 }
 
-// surplus returns the IDs of the node's instances that only wait for the outcome of an update. They are removed if it
-// succeeds, and can move if it is rolled back.
-func (s Situation) surplus(node string) map[string]bool {
-	ids := map[string]bool{}
+// surplus returns the node's instances that only wait for the outcome of an update, as the update's state by their IDs.
+// They are removed if it succeeds, and can move if it is rolled back.
+func (s Situation) surplus(node string) map[string]workload.RolloutState {
+	states := map[string]workload.RolloutState{}
 	p := s.plan()
 	for _, it := range p.boardOf(node).items {
 		a := it.slot.service.app
-		if a.rollout.State == workload.RolloutUpdating && slices.Contains(it.slot.service.extra, it.slot) {
-			ids[it.ID] = p.hasViable(a)
+		awaited := a.rollout.State == workload.RolloutPaused || p.hasViable(a)
+		if awaited && slices.Contains(it.slot.service.extra, it.slot) {
+			states[it.ID] = a.rollout.State
 		}
 	}
-	return ids
+	return states
 }
 
 // homesWithout returns the Homes after the data on a node has switched to a standby, as it does in Maintenance.
