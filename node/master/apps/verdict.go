@@ -20,13 +20,11 @@ func (m *Manager) verdict(
 		settled := i.Ready() || i.Halted || i.Completed || i.State == workload.StateLost
 		return i.Revision == s.Revision && !settled
 	}
-	reconnected := func(i workload.InstanceStatus) bool {
-		return i.State == workload.StateLost && m.opts.Sessions.Attached(i.Node)
-	}
+	lost := func(i workload.InstanceStatus) bool { return i.State == workload.StateLost }
 	now := m.opts.Now()
 	v, _ := s.Judge(instances, now)
 	switch {
-	case returnWait(s, now) > 0 && slices.ContainsFunc(instances, reconnected):
+	case returnWait(s, now) > 0 && slices.ContainsFunc(instances, lost):
 		return workload.VerdictPending
 	case s.State == workload.AppDegraded && slices.ContainsFunc(instances, resumes):
 		return workload.VerdictPending // the others may be failing for want of it
@@ -50,8 +48,8 @@ func (m *Manager) resumes(record workload.AppRecord, i workload.InstanceStatus) 
 	})
 }
 
-// returnWait returns how much longer a degraded app's verdict may wait for a node that has reconnected. The node's
-// first report can end the rollout while the node still counts as lost.
+// returnWait returns how much longer a degraded app's verdict may wait for a lost node. The first report of a node that
+// returns can end the rollout while the node still counts as lost, and before this master knows of its session.
 func returnWait(s workload.AppStatus, now time.Time) time.Duration {
 	if s.State != workload.AppDegraded {
 		return 0

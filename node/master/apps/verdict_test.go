@@ -79,8 +79,9 @@ func TestVerdictAwaitsAReconnectedNode(t *testing.T) {
 		want       workload.Verdict
 	}{
 		{"it has reconnected", node.ID, 0, workload.VerdictPending},
+		{"its session with another master is not known yet", "n-away", 0, workload.VerdictPending},
 		{"it stays lost with a session", node.ID, returnTime, workload.VerdictDegraded},
-		{"it has no session", "n-away", 0, workload.VerdictDegraded},
+		{"it stays lost without one", "n-away", returnTime, workload.VerdictDegraded},
 	} {
 		s := workload.AppStatus{Name: "shop", State: workload.AppDegraded, Since: c.now().Add(-x.ended)}
 		lost := []workload.InstanceStatus{
