@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -12,7 +13,9 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // stoppingMaster is a client whose master stops while a move or restore waits for the service. The service finishes its
@@ -102,5 +105,26 @@ func TestAwaitStartErrors(t *testing.T) {
 	stop(api.Interruptedf("the server is shutting down"))
 	if err := c.server.awaitStart(stopping, auth.Admin("anna"), ref); !errors.Is(err, op.ErrInterrupted) {
 		t.Errorf("a stopping master returned %v, want an interruption", err)
+	}
+}
+
+func TestMoveFromADrainedNodeWaitsForTheService(t *testing.T) {
+	c, from, _, _ := startBackedUpShop(t)
+	maintenance := topology.StatusMaintenance
+	change := api.NodeChange{Node: from.Name, Patch: api.NodePatch{Status: &maintenance}}
+	_, err := api.PatchNode.Call(t.Context(), c.As(auth.RoleAdmin), change)
+	c.Must(err)
+	runtest.Until(t, "the drain has stopped the service", func() bool {
+		instances := c.Service.Knowledge.Instances("shop")
+		return len(instances) == 1 && instances[0].Why().Code == workload.ReasonMaintenance
+	})
+
+	_, err = Move.Run(t.Context(), c.Service.Router, auth.Admin("anna"), MoveRequest{Volume: ref})
+	c.Must(err)
+
+	instances := c.Service.Knowledge.Instances("shop")
+	runs := func(i workload.InstanceStatus) bool { return i.State == workload.StateRunning }
+	if !slices.ContainsFunc(instances, runs) {
+		t.Errorf("the command returned before the service ran: %+v", instances)
 	}
 }

@@ -158,8 +158,10 @@ func (s *Service) unready(v Volume) []workload.InstanceStatus {
 	all := s.h.Status().Instances(v.App)
 	home := s.recordedNode(v)
 	for _, i := range all {
-		restoredElsewhere := home != "" && i.Node != home
-		if i.State == workload.StateLost && restoredElsewhere {
+		dataIsElsewhere := home != "" && i.Node != home
+		n, _ := s.h.Cluster.Node(i.Node)
+		absent := i.State == workload.StateLost || n.Status == topology.StatusMaintenance
+		if absent && dataIsElsewhere {
 			replaces := func(o workload.InstanceStatus) bool { return o.Service == i.Service && o.Node == home }
 			if slices.ContainsFunc(all, replaces) {
 				continue
