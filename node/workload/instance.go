@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// DependencyTimeout limits the wait for a dependency on another node, if it is optional or the start is a cold one.
+	// DependencyTimeout limits the wait for a dependency on another node, if the dependency is optional, or the start
+	// is a cold one or a job's run.
 	DependencyTimeout = 2 * time.Minute
 	// OrderFormat is the first format with Instance.Awaits and Hook.Timeout.
 	OrderFormat = 5
@@ -55,8 +56,9 @@ type Instance struct {
 	// Awaits names the dependencies that run only on other nodes. Before a cold start of an existing container, the
 	// node waits up to DependencyTimeout until those nodes report them. That needs no master.
 	Awaits []string `json:"awaits,omitempty"`
-	// Missing lists the direct and indirect dependencies that have no ready instance, while
-	// this instance is failing. Its restart back-off ends when one leaves the list.
+	// Missing lists the direct and indirect dependencies that have no ready instance. It is set while this instance is
+	// failing, whose restart back-off ends when one leaves the list. It is also set for a job with Awaits, whose runs
+	// wait for the services that are in both lists.
 	Missing []string `json:"missing,omitempty"`
 	// DataOn names the removed node that held the instance's data. While it is set, missing bind mount directories are
 	// not created.

@@ -242,3 +242,26 @@ services:
 	c.piccolo(master, ok("worker: 1"), "rule run shop/dump")
 	c.noAlert("RuleFailed")
 }
+
+// TestJobWaitsForADrainedDatabase requests a dump while a drain has stopped the database on another node.
+func TestJobWaitsForADrainedDatabase(t *testing.T) {
+	l := lab.Up(t, 2, lab.Options{})
+	c := start(t, l, 2)
+	master := c.Board(1)
+	d := dumper{c, master}
+	defer c.explainRules(master)
+	hosts := []*lab.Host{l.Host(1, 0), l.Host(2, 0)}
+	if err := postgres.LoadImage(t.Context(), &lab.Cluster{Script: l.Script}, hosts); err != nil {
+		t.Fatal(err)
+	}
+	c.deploy(strings.Replace(nightly, `pin: board2, rules: [{at: "0 * * * *", do: run}]`, "pin: board1, rules: [{do: run}]", 1), ok())
+	c.piccolo(master, ok(), "node drain board2 --yes --wait")
+	master.Spawn("piccolo", "rule", "run", "shop/dump")
+	c.shows(master, "app show shop", "waiting up to .* for db on another node")
+	c.piccolo(master, ok(), "node resume board2")
+	d.await("the dump is complete", func() bool { return d.count("done") == 1 })
+	if starts := d.count("start"); starts != 1 {
+		t.Errorf("the job started %d times, want once", starts)
+	}
+	c.noAlert("RuleFailed")
+}

@@ -3,6 +3,7 @@ package runner
 import (
 	"net/netip"
 	"slices"
+	"time"
 
 	"piccolo.io/piccolo/node/workload"
 )
@@ -25,11 +26,14 @@ func (w *Runner) unmetElsewhere(u *unit) workload.Text {
 		}
 		if w.now < u.coldUntil {
 			w.deadline(u.coldUntil)
-			limit := span(workload.DependencyTimeout)
-			return workload.Say("waiting up to ", limit, " for ", d.Service, " on another node")
+			return waitingElsewhere(d.Service, workload.DependencyTimeout)
 		}
 	}
 	return noReason
+}
+
+func waitingElsewhere(service string, limit time.Duration) workload.Text {
+	return workload.Say("waiting up to ", span(limit), " for ", service, " on another node")
 }
 
 // SetAddresses sets the machine's IP addresses. The caller must not modify own afterward.

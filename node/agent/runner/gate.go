@@ -129,6 +129,23 @@ func (w *Runner) claim(u *unit) {
 	}
 }
 
+// missingForRun returns the dependency on another node that the unit's job waits for, or noReason. The plan is outdated
+// if the masters are lost, so the run starts after a limit that leaves it at least half of its timeout.
+func (w *Runner) missingForRun(u *unit) workload.Text {
+	if u.job == nil {
+		return noReason
+	}
+	limit := min(workload.DependencyTimeout, u.job.Timeout/2)
+	until := u.job.began + limit
+	for _, service := range u.want.Awaits {
+		if w.now < until && slices.Contains(u.want.Missing, service) {
+			w.deadline(until)
+			return waitingElsewhere(service, limit)
+		}
+	}
+	return noReason
+}
+
 // mayHaveRun reports whether an earlier daemon may have started a job, in a container that need not exist any more.
 func (w *Runner) mayHaveRun(j *job) bool {
 	if j.Resume.IsZero() {

@@ -137,6 +137,39 @@ func TestJobWaitsForDependency(t *testing.T) {
 	})
 }
 
+func TestJobWaitsForADependencyOnAnotherNode(t *testing.T) {
+	run(t, func(r *rig) {
+		dbUp := dump(needs("db", workload.ConditionHealthy))
+		dbUp.Awaits = []string{"db"}
+		dbDown := dbUp
+		dbDown.Missing = []string{"db"}
+		r.behave("dump", life{runs: time.Second})
+		r.applyPlan(dbDown)
+		r.after(time.Second)
+		r.want("dump", workload.StateIdle, "")
+
+		ended := r.request(time.Hour, time.Time{})
+		r.after(time.Minute)
+		r.want("dump", workload.StatePending, "for db on another node")
+		r.applyPlan(dbUp)
+		r.after(5 * time.Second)
+		ended("", 1)
+
+		// If no newer plan arrives, the run starts anyway.
+		r.applyPlan(dbDown)
+		ended = r.request(time.Hour, time.Time{})
+		r.after(workload.DependencyTimeout - time.Second)
+		r.want("dump", workload.StatePending, "for db on another node")
+		r.after(5 * time.Second)
+		ended("", 2)
+
+		// The wait does not use up a short timeout.
+		ended = r.request(time.Minute, time.Time{})
+		r.after(35 * time.Second)
+		ended("", 3)
+	})
+}
+
 func TestPlanStopsARunningJob(t *testing.T) {
 	run(t, func(r *rig) {
 		job, stopped := dump(), dump()

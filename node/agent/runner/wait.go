@@ -36,6 +36,9 @@ func (w *Runner) blockedBy(u *unit) workload.Text {
 	if why := w.unmetElsewhere(u); why != noReason {
 		return why
 	}
+	if why := w.missingForRun(u); why != noReason {
+		return why
+	}
 	if name := u.want.Spec.SharesNetwork(); name != "" && w.networkLender(*u.want) == nil {
 		return workload.Say("waiting for ", name, " to start (shared network)")
 	}

@@ -108,10 +108,12 @@ func (it *item) neverHealthy() workload.Text {
 	return workload.Text{}
 }
 
-// missing returns the instance's Missing. It is empty unless the instance is failing, so that an outage does not
-// rewrite the plans of clients that tolerate it.
+// missing returns the instance's Missing. It is empty for most instances, so that an outage does not rewrite the plans
+// of clients that tolerate it.
 func (it *item) missing() []string {
-	if it.status.Failures == 0 || it.toStop() {
+	failing := it.status.Failures > 0 && !it.toStop()
+	remoteJob := it.activeJob() && len(it.awaits()) > 0
+	if !failing && !remoteJob {
 		return nil
 	}
 	return it.dependenciesDown()

@@ -71,6 +71,30 @@ func TestDrainWaitsForAYoungJob(t *testing.T) {
 	}
 }
 
+// The job's node must hold back new runs from the schedule that stops the database until the database is ready again.
+func TestJobOnAnotherNodeKnowsOfADrainedDependency(t *testing.T) {
+	s := newSim(board(1, 2048), board(2, 2048))
+	db := service("db", "v1", 1, data("d"), constraint("node.hostname", "board1"))
+	s.deploy(app("shop", db, dumpJob(constraint("node.hostname", "board2"))))
+	s.turns(20)
+	drained, other := s.boards["n-1"], s.boards["n-2"]
+	missing := func() bool { return slices.Contains(other.planned("dump").Missing, "db") }
+	same(t, "missing before the drain", missing(), false)
+
+	drained.Node.Status = topology.StatusMaintenance
+	for range 30 {
+		s.turn()
+		same(t, "missing during the drain", missing(), drained.planned("db").Stopped)
+	}
+	same(t, "missing after the drain", missing(), true)
+
+	drained.Node.Status = topology.StatusReady
+	s.turn()
+	same(t, "missing while the database starts", missing(), true)
+	s.turns(20)
+	same(t, "missing after the resume", missing(), false)
+}
+
 // A run can begin between the node's last report and the plan that moves the job away.
 func TestMovedJobFinishesItsLastRun(t *testing.T) {
 	s, b := draining(dumpJob())
