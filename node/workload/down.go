@@ -77,8 +77,10 @@ func (a App) whyDown(s Service, instances []InstanceStatus, rollingOut bool) Tex
 		}
 		troubled = troubled || !i.onTheWay() || i.Failures > 0
 	}
-	// A deploy assigns the new revision to a node in maintenance, which does not start it until it is resumed.
-	if placed != nil && absent != nil && placed.Node == absent.Node && placed.State == StatePending {
+	// A deploy assigns the new revision to a node in maintenance, which stops the old one and starts nothing until it
+	// is resumed.
+	sameNode := placed != nil && absent != nil && placed.Node == absent.Node
+	if sameNode && (placed.State == StatePending || placed.State == StateStopping) {
 		placed = nil
 	}
 	switch {

@@ -33,6 +33,8 @@ func TestOutageNamesItsCause(t *testing.T) {
 			"iot/db is down and cannot move: its volume pgdata is on board3, which is in maintenance"},
 		"deployed in maintenance": {stateful, instances{on("board3", workload.StateStopped, workload.StoppedInMaintenance), on("board3", workload.StatePending, "")}, false,
 			"iot/db is down and cannot move: its volume pgdata is on board3, which is in maintenance"},
+		"replaced in maintenance": {stateful, instances{on("board3", workload.StateStopped, workload.StoppedInMaintenance), on("board3", workload.StateStopping, "")}, false,
+			"iot/db is down and cannot move: its volume pgdata is on board3, which is in maintenance"},
 		"pinned":              {pinned, instances{lost}, false, "iot/db is down and cannot move: it is pinned to board3, which is lost"},
 		"no other board":      {plain, instances{lost, nowhere}, false, "iot/db is down and cannot move: board1: has no /dev/ttyUSB0"},
 		"not moved yet":       {plain, instances{lost}, false, "iot/db is down: it is on board3, which is lost"},
