@@ -56,9 +56,9 @@ type Instance struct {
 	// Awaits names the dependencies that run only on other nodes. Before a cold start of an existing container, the
 	// node waits up to DependencyTimeout until those nodes report them. That needs no master.
 	Awaits []string `json:"awaits,omitempty"`
-	// Missing lists the direct and indirect dependencies that have no ready instance. It is set while this instance is
-	// failing, whose restart back-off ends when one leaves the list. It is also set for a job with Awaits, whose runs
-	// wait for the services that are in both lists.
+	// Missing lists dependencies that are down. While this instance is failing, those are the direct and indirect ones
+	// that have no ready instance, and its restart back-off ends when one leaves the list. Otherwise it is set only for
+	// a job, whose runs wait for the services in Awaits that do not satisfy their conditions.
 	Missing []string `json:"missing,omitempty"`
 	// DataOn names the removed node that held the instance's data. While it is set, missing bind mount directories are
 	// not created.

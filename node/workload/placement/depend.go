@@ -111,12 +111,32 @@ func (it *item) neverHealthy() workload.Text {
 // missing returns the instance's Missing. It is empty for most instances, so that an outage does not rewrite the plans
 // of clients that tolerate it.
 func (it *item) missing() []string {
-	failing := it.status.Failures > 0 && !it.toStop()
-	remoteJob := it.activeJob() && len(it.awaits()) > 0
-	if !failing && !remoteJob {
-		return nil
+	if it.status.Failures > 0 && !it.toStop() {
+		return it.dependenciesDown()
 	}
-	return it.dependenciesDown()
+	if it.activeJob() {
+		return it.unmetElsewhere()
+	}
+	return nil
+}
+
+// unmetElsewhere returns the dependencies on other nodes that do not satisfy their conditions, or are about to stop.
+// It omits an optional dependency that has failed.
+func (it *item) unmetElsewhere() []string {
+	var names []string
+	remote := it.awaits()
+	for _, d := range it.DependsOn {
+		if !slices.Contains(remote, d.Service) {
+			continue
+		}
+		on := it.slot.service.app.byName[d.Service]
+		met := on.has(func(x *item) bool { return x.meets(d.Condition) && !x.toStop() && !x.stillStopping() })
+		skipped := d.Optional && !on.mayMeet(d.Condition)
+		if !met && !skipped {
+			names = append(names, d.Service)
+		}
+	}
+	return names
 }
 
 // dependenciesDown returns the instance's direct and indirect dependencies that do not serve, in sorted order.

@@ -95,6 +95,36 @@ func TestJobOnAnotherNodeKnowsOfADrainedDependency(t *testing.T) {
 	same(t, "missing after the resume", missing(), false)
 }
 
+func TestJobOnAnotherNodeWaitsOnlyForItsCondition(t *testing.T) {
+	const started, healthy = workload.ConditionStarted, workload.ConditionHealthy
+	for _, tt := range []struct {
+		name      string
+		image     string
+		condition workload.Condition
+		optional  bool
+		wantWait  bool
+	}{
+		{name: "healthy", image: "v1", condition: healthy},
+		{name: "unhealthy, needs health", image: "bad-health", condition: healthy, wantWait: true},
+		{name: "unhealthy, needs a start", image: "bad-health", condition: started},
+		{name: "unhealthy, optional", image: "bad-health", condition: healthy, optional: true},
+		{name: "crashing, required", image: "bad-crash", condition: started, wantWait: true},
+		{name: "crashing, optional", image: "bad-crash", condition: started, optional: true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			s := newSim(board(1, 2048), board(2, 2048))
+			db := service("db", tt.image, 1, health, constraint("node.hostname", "board1"))
+			job := dumpJob(constraint("node.hostname", "board2"))
+			job.DependsOn = []workload.Dependency{{Service: "db", Condition: tt.condition, Optional: tt.optional}}
+			s.deploy(app("shop", db, job))
+			s.turns(20)
+
+			dump := planned(t, s.boards["n-2"], "dump")
+			same(t, "the run waits for db", slices.Contains(dump.Missing, "db"), tt.wantWait)
+		})
+	}
+}
+
 // A run can begin between the node's last report and the plan that moves the job away.
 func TestMovedJobFinishesItsLastRun(t *testing.T) {
 	s, b := draining(dumpJob())
