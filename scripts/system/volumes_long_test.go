@@ -110,6 +110,15 @@ func TestMovingPostgreSQL(t *testing.T) {
 	s.piccolo(first, ok(), "volume move shop/db --no-copy --yes "+s.other.Name)
 	s.on, s.other = s.other, s.on
 	s.answers()
+
+	t.Log("an old copy on a removed node does not hold up a new volume")
+	s.piccolo(first, ok(), "node rm --yes "+s.other.Name)
+	s.Eventually(recovery, s.other.Name+" is forgotten", func() error { return s.forgotten(s.other) })
+	s.answers()
+	s.piccolo(first, ok(), "app rm shop --yes")
+	s.piccolo(first, ok("Deleted all files"), "volume rm shop/db --yes")
+	first.WriteFile("/root/compose.yaml", strings.Replace(plainDatabase, "!= board1", "== board1", 1))
+	s.piccolo(first, ok("started on board1"), "deploy -f /root/compose.yaml")
 }
 
 func startPlainShop(t *testing.T) *plainShop {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -119,6 +120,23 @@ func (m *Manager) MissingData() []workload.LeftData {
 		app, _, _ := strings.Cut(slot, "/")
 		return runs[slot] || !m.apps.Has(app)
 	})
+}
+
+// withoutRelocated returns left without the volumes whose current files are on a member, as after a move or a restore.
+// The removed node had only an old copy of those, for which nothing must wait even after the volume is deleted.
+func (m *Manager) withoutRelocated(left []workload.LeftData, homes map[string]workload.Home) []workload.LeftData {
+	isRelocated := func(volume string, _ workload.LeftVolume) bool {
+		home := homes[volume]
+		n, exists := m.opts.Nodes.Get(home.Node)
+		isMember := exists && n.Value.Status != topology.StatusTerminating
+		return isMember && home.Wait == "" // during a wait, the files may not have arrived
+	}
+	out := slices.Clone(left)
+	for i := range out {
+		out[i].Volumes = maps.Clone(out[i].Volumes)
+		maps.DeleteFunc(out[i].Volumes, isRelocated)
+	}
+	return out
 }
 
 // keepLeft stores the data that is still missing, as computed from the records up to revision seen. If anything

@@ -3,6 +3,8 @@ package apps
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -50,6 +52,46 @@ func TestServiceWaitsForTheVolumeOfARemovedNode(t *testing.T) {
 		t.Errorf("StartWithout = %v, %v; want true, nil", missed, err)
 	}
 	runtest.Eventually(t, "it starts elsewhere", is("barn: "))
+}
+
+// A removed node may have had only an old copy of a volume. If the record of that copy outlasted the volume, a new app
+// with the same name would wait for it.
+func TestVolumeWithAHomeOnAMemberIsNotMissing(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, false)
+	c.change(c.self, func(n *topology.Node) { n.Format = topology.Format })
+	shed, barn := c.ready("shed"), c.ready("barn")
+	homes := map[string]workload.Home{
+		"piccolo-shop-moved":   {Node: barn.ID},
+		"piccolo-shop-moving":  {Node: barn.ID, Wait: "moving its data"},
+		"piccolo-shop-stayed":  {Node: shed.ID},
+		"piccolo-shop-strayed": {Node: "n-000000000099"},
+		"piccolo-shop-unmoved": {Restore: "restore a backup"},
+	}
+	c.Hooks.Homes = append(c.Hooks.Homes, func() map[string]workload.Home { return homes })
+	volumes := slices.Sorted(maps.Keys(homes))
+	for _, n := range []topology.Node{shed, barn} {
+		putRow(t, c.opts.Reports, n.ID, workload.Report{Node: n.ID, Complete: true, Volumes: volumes})
+	}
+
+	ops, err := c.OpsLeave(shed)
+	runtest.OK(t, err)
+	removed, err := c.opts.Store.Commit(t.Context(), ops...)
+	runtest.OK(t, err)
+	runtest.OK(t, c.left.Wait(t.Context(), removed))
+	c.change(shed.ID, func(n *topology.Node) { n.Status = topology.StatusTerminating })
+
+	runtest.Eventually(t, "only the moved volume is forgotten", func() string {
+		s, err := c.Situation()
+		if err != nil {
+			return err.Error()
+		}
+		got := slices.Sorted(maps.Keys(s.Left[0].Volumes))
+		if want := volumes[1:]; !slices.Equal(got, want) {
+			return fmt.Sprintf("got the missing volumes %q, want %q", got, want)
+		}
+		return ""
+	})
 }
 
 // The volume that another node is about to make for its own instance

@@ -323,8 +323,7 @@ func (s *Service) set(ctx context.Context, writes []records.Write, node, also st
 		seen[d.Key] = true
 		r, _ := s.locations.Get(recordKey(d.Key))
 		old := slices.DeleteFunc(slices.Concat(r.Value.Old, s.Nodes(d), []string{also}), func(id string) bool {
-			isThisNode := func(n topology.Node) bool { return n.ID == id }
-			return id == node || !slices.ContainsFunc(s.h.Cluster.Nodes(), isThisNode)
+			return id == node || !s.isMember(id)
 		})
 		l := Location{Key: d.Key, Path: d.Path, Node: node, Old: slices.Compact(slices.Sorted(slices.Values(old)))}
 		writes = append(writes, s.locations.Put(recordKey(d.Key), r.Revision, l))
@@ -332,8 +331,13 @@ func (s *Service) set(ctx context.Context, writes []records.Write, node, also st
 	return records.Commit(ctx, writes...)
 }
 
+// isMember reports whether the node with the given ID belongs to the cluster.
+func (s *Service) isMember(id string) bool {
+	return slices.ContainsFunc(s.h.Cluster.Nodes(), func(n topology.Node) bool { return n.ID == id })
+}
+
 // Forget records that a node no longer has a copy. Remove the current copy last. The Location is deleted with the
-// last copy, or already with the last old copy of a named volume, which the nodes' reports then locate.
+// last copy on a member, or already with the last old copy of a named volume, which the nodes' reports then locate.
 func (s *Service) Forget(ctx context.Context, key, node string) error {
 	if err := s.h.Deployer().ForgetPath(ctx, key, node); err != nil {
 		return err
@@ -356,7 +360,8 @@ func (s *Service) Forget(ctx context.Context, key, node string) error {
 
 	l.Old = slices.DeleteFunc(slices.Clone(l.Old), func(id string) bool { return id == node })
 	locatedByReports := func() bool { return l.Path == "" && len(otherCopies()) == 0 }
-	if len(l.Old) == 0 && (l.Node == node || locatedByReports()) {
+	wasLastCopy := l.Node == node && !slices.ContainsFunc(l.Old, s.isMember)
+	if wasLastCopy || len(l.Old) == 0 && locatedByReports() {
 		return records.Commit(ctx, s.locations.Delete(r.Key, r.Revision))
 	}
 	return records.Commit(ctx, s.locations.Put(r.Key, r.Revision, l, store.ForRemoval()))

@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -46,6 +47,25 @@ func TestHoldGuardsLocationUntilItExpires(t *testing.T) {
 	c.Must(s.Forget(ctx, files.Key, c.Main.ID))
 	if left := s.Locations(); len(left) != 1 || left[0].Key != files.Key || len(left[0].Old) != 0 {
 		t.Errorf("without old copies: %+v", left)
+	}
+}
+
+// An old copy on a removed node cannot be deleted, so it must not keep the Location of a deleted volume.
+func TestLocationEndsWithTheLastCopyOnAMember(t *testing.T) {
+	var s *Service
+	c := featuretest.Start(t, func(h *feature.Host) { s = New(h) })
+	const key, removed = "piccolo-shop-db", "n-000000000099"
+	attic := c.Join("attic")
+	l := Location{Key: key, Node: c.Main.ID, Old: []string{attic.ID, removed}}
+	c.Must(records.Commit(t.Context(), s.locations.Put(recordKey(key), 0, l)))
+
+	c.Must(s.Forget(t.Context(), key, attic.ID))
+	if _, ok := s.Location(key); !ok {
+		t.Fatal("the location is gone, although the removed node could rejoin with its old copy")
+	}
+	c.Must(s.Forget(t.Context(), key, c.Main.ID))
+	if l, ok := s.Location(key); ok {
+		t.Errorf("got the location %+v of a deleted volume", l)
 	}
 }
 
