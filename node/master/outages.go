@@ -1,10 +1,12 @@
 package master
 
 import (
+	"slices"
 	"time"
 
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 const (
@@ -17,6 +19,24 @@ const (
 
 // outageID returns the alert ID for one service, so that another alert for its app cannot hide it.
 func outageID(app, service string) string { return alertID(appDown, app+"."+service) }
+
+// withoutPlannedLosses returns the instances except those that were lost with a node in maintenance, as during a
+// reboot. Their alert would be silenced only until the node is resumed, and would then be sent while they start.
+// An outage that was reported before the maintenance is not planned.
+func withoutPlannedLosses(
+	instances []workload.InstanceStatus,
+	nodes []topology.Node,
+	activeAlerts map[string]workload.Alert,
+) []workload.InstanceStatus {
+	inMaintenance := map[string]bool{}
+	for _, n := range nodes {
+		inMaintenance[n.ID] = n.Status == topology.StatusMaintenance
+	}
+	return slices.DeleteFunc(slices.Clone(instances), func(i workload.InstanceStatus) bool {
+		_, reported := activeAlerts[outageID(i.App, i.Service)]
+		return i.State == workload.StateLost && inMaintenance[i.Node] && !reported
+	})
+}
 
 // outages returns a condition for each service that went down with a node. The condition holds until the service is
 // ready again.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 func TestServiceOutagesRaiseAlerts(t *testing.T) {
@@ -35,6 +36,34 @@ func TestServiceOutagesRaiseAlerts(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestLossDuringMaintenanceRaisesNoAppDown(t *testing.T) {
+	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	apps := []workload.AppStatus{{Name: "iot", Services: []workload.ServiceStatus{{Name: "db", Down: "down"}}}}
+	lost := []workload.InstanceStatus{
+		{App: "iot", Service: "db", Node: "n-3", State: workload.StateLost, Since: now.Add(-time.Hour)},
+	}
+	reported := map[string]workload.Alert{"AppDown-iot.db": {ID: "AppDown-iot.db", Node: "n-3"}}
+	for name, c := range map[string]struct {
+		status topology.NodeStatus
+		active map[string]workload.Alert
+		want   string
+	}{
+		"a reboot":                   {topology.StatusMaintenance, nil, ""},
+		"resumed, but still lost":    {topology.StatusNotReady, nil, "AppDown-iot.db n-3"},
+		"maintenance after the loss": {topology.StatusMaintenance, reported, "AppDown-iot.db n-3"},
+	} {
+		instances := withoutPlannedLosses(lost, []topology.Node{{ID: "n-3", Status: c.status}}, c.active)
+		conditions, _ := troubles(nil, apps, instances, nil, c.active, now)
+		got := ""
+		for _, o := range append(conditions, outages(apps, instances, c.active)...) {
+			got += o.ID + " " + o.Node
+		}
+		if got != c.want {
+			t.Errorf("%s: got the alerts %q, want %q", name, got, c.want)
 		}
 	}
 }

@@ -65,7 +65,9 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	apps, instances := m.apps.Overview()
 	restarts, loops, quiet := o.restarts.observe(instances, activeAlerts, time.Now())
 	o.restarts = restarts
-	conditions, next := troubles(m.nodes.Values(), apps, instances, loops, activeAlerts, m.opts.Now())
+	nodes := m.nodes.Values()
+	instances = withoutPlannedLosses(instances, nodes, activeAlerts)
+	conditions, next := troubles(nodes, apps, instances, loops, activeAlerts, m.opts.Now())
 	conditions = slices.Concat(conditions, m.conditions(m.opts.Now()), outages(apps, instances, activeAlerts))
 	due, soon := o.dueAlerts(conditions, activeAlerts, time.Now())
 	due = append(due, failedUpdates(apps)...)

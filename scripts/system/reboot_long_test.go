@@ -131,3 +131,35 @@ func (c *cluster) chartedSince(b *lab.Board) (time.Time, error) {
 	}
 	return time.Time{}, fmt.Errorf("no memory usage in %+v: %w", list, err)
 }
+
+// TestSlowRebootRaisesNoAppDown keeps a rebooting board off until the cluster reports it as lost. The service that is
+// pinned to it is down meanwhile, as planned.
+func TestSlowRebootRaisesNoAppDown(t *testing.T) {
+	const pinned = `
+name: barn
+services:
+  diary:
+    image: localhost/worker:1
+    x-piccolo: {pin: board2}
+`
+	f := &fleet{cluster: &cluster{Lab: lab.Up(t, 2, lab.Options{Base: "trixie"}), t: t}}
+	first, b := f.Board(1), f.Board(2)
+	f.enrol(2)
+	f.expectWith(first, pinned, ok(), "piccolo", "deploy", "-f", "-")
+	first.Spawn("piccolo", "node", "reboot", b.Name, "--yes")
+
+	f.Eventually(3*time.Minute, "board2 is reported as lost", func() error {
+		alerts := first.Exec("piccolo", "alert", "ls", "-o", "json")
+		if strings.Contains(alerts, "AppDown") {
+			t.Fatalf("got an alert for the app:\n%s", alerts)
+		}
+		if !strings.Contains(alerts, "NodeLost") {
+			return errors.New(alerts)
+		}
+		return nil
+	})
+
+	b.Start()
+	f.states(ready, isReady, b)
+	f.shows(first, "app show barn", "Running")
+}
