@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/workload/backuprecord"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // A node has a record in this collection from Rekey until it is back. Until then it needs a join token to get a
@@ -41,7 +42,7 @@ func Rekey(ctx context.Context, st *store.Member, self string, seed Seed, now ti
 	out.Others = slices.DeleteFunc(all, func(n topology.Node) bool {
 		return n.ID == self || n.Status == topology.StatusTerminating
 	})
-	slices.SortFunc(out.Others, func(a, b topology.Node) int { return strings.Compare(a.Name, b.Name) })
+	lean.SortFunc(out.Others, func(a, b topology.Node) int { return strings.Compare(a.Name, b.Name) })
 	if err := topology.Understood(out.Others, apps.RekeyFormat, "new keys"); err != nil {
 		return out, err
 	}

@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -182,7 +183,7 @@ func oldRemovals(apps []store.Record[clusterApp], children []workload.ChildClust
 			return has
 		})
 	})
-	slices.SortFunc(apps, func(a, b store.Record[clusterApp]) int { return cmp.Compare(a.Revision, b.Revision) })
+	lean.SortFunc(apps, func(a, b store.Record[clusterApp]) int { return cmp.Compare(a.Revision, b.Revision) })
 	return apps[:max(0, len(apps)-keptRemovals)]
 }
 
