@@ -347,6 +347,10 @@ uninstall() {
   elsewhere=$(sed -n 's/^data_dir:[[:space:]]*//p' "$config" 2>/dev/null) || elsewhere=
   remove_unit piccolo-upgrade.service # written by an upgrade; it could restart piccolo.service
   remove_unit piccolo.service
+  # A disk step outlives the daemon that started it, and could mount a volume or write the units below again.
+  if booted; then
+    systemctl stop 'piccolo-disk-*-*.service' || die "could not stop a disk step: see systemctl status 'piccolo-disk-*'"
+  fi
   # These units exist only on a node with protected volumes. They unmount the volumes and remove themselves.
   if booted && [ -e /run/systemd/system/piccolo-disk.service ]; then
     systemctl stop piccolo-disk-mounts.service piccolo-disk.service || die "could not stop piccolo-disk.service: see systemctl status piccolo-disk"

@@ -358,7 +358,16 @@ func (c *cluster) uninstalled(tarball string) {
 	remove := func(args ...string) string {
 		return b.Exec(append([]string{"sh", "/usr/local/share/piccolo/install.sh", "--uninstall"}, args...)...)
 	}
+	// This disk step outlives the daemon, because it waits for the lock that flock holds.
+	const step = "piccolo-disk-unmount-1.service"
+	b.Exec("mkdir", "-p", "/run/piccolo-volumes")
+	b.Exec("systemd-run", "--unit", step, "flock", "/run/piccolo-volumes/dw6uynssgi5v.lock",
+		"/usr/local/bin/piccolo", "disk-step", `{"do":"unmount","id":"dw6uynssgi5v"}`)
+	b.Exec("systemctl", "is-active", step)
 	expect(c.t, "uninstall", remove(), "kept the node's identity and data in /var/lib/piccolo")
+	if b.Do("systemctl", "is-active", step).Code == 0 {
+		c.t.Errorf("%s still runs after the removal", step)
+	}
 	for _, path := range []string{"/usr/local/bin/piccolo", "/etc/systemd/system/piccolo.service", "/usr/local/share/piccolo"} {
 		if _, err := b.TryExec(c.t.Context(), "test", "-e", path); err == nil {
 			c.t.Errorf("%s is there after the removal", path)
