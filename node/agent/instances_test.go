@@ -201,3 +201,55 @@ func TestLeaseOfAContestedPlan(t *testing.T) {
 		})
 	}
 }
+
+// A command that has waited for an instance is often followed by exec, which looks for the instance's container.
+func TestReportHasTheContainerOfARunningInstance(t *testing.T) {
+	t.Parallel()
+	b := newBoard(t, nil)
+	b.online()
+	b.waitReport("the first list", func(r workload.Report) string {
+		if !r.Complete {
+			return "the list is incomplete"
+		}
+		return ""
+	})
+	b.podman.Hang(podmantest.OpList)
+	p := plan(4, "info")
+	p.Instances = []workload.Instance{instance("db")}
+	b.give(p)
+
+	var report workload.Report
+	b.waitReport("the instance runs", func(r workload.Report) string {
+		if len(r.Instances) != 1 || r.Instances[0].State != workload.StateRunning {
+			return fmt.Sprintf("%+v", r.Instances)
+		}
+		report = r
+		return ""
+	})
+	want := report.Instances[0].Container
+	if got := report.Containers; len(got) != 1 || got[0].ID != want || got[0].State != "running" || got[0].Node != "n-1" {
+		t.Errorf("containers = %+v, want %s running on n-1", got, want)
+	}
+}
+
+func TestStartReplacesOnlyAnOlderEntryOfTheList(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	started := podman.Container{ID: "2", Name: "db", State: podman.StateRunning, StartedAt: now}
+	for name, test := range map[string]struct {
+		listed podman.Container
+		want   podman.State
+	}{
+		"created":           {podman.Container{ID: "2", State: podman.StateCreated}, podman.StateRunning},
+		"an earlier run":    {podman.Container{ID: "2", State: podman.StateExited, StartedAt: now.Add(-time.Hour)}, podman.StateRunning},
+		"its predecessor":   {podman.Container{ID: "1", State: podman.StateExited}, podman.StateRunning},
+		"the end of itself": {podman.Container{ID: "2", State: podman.StateExited, StartedAt: now}, podman.StateExited},
+	} {
+		test.listed.Name = started.Name
+		a := &Agent{complete: true, containers: []workload.Container{fromPodman(test.listed)}}
+		got := a.withStarted([]podman.Container{started})
+		if len(got) != 1 || got[0].ID != started.ID || got[0].State != string(test.want) {
+			t.Errorf("%s: got %+v, want container %s, %s", name, got, started.ID, test.want)
+		}
+	}
+}

@@ -46,6 +46,8 @@ func (a *Agent) report() workload.Report {
 	if a.plan.Network != nil {
 		slot = a.plan.Network.Slot
 	}
+	instances := a.reportedInstances()
+	containers := a.withStarted(a.work.Running()) // after the instances, so that it is at least as new
 	a.reportSeq++
 	return workload.Report{
 		Sequence:      a.reportSeq,
@@ -56,7 +58,7 @@ func (a *Agent) report() workload.Report {
 		Node:          a.opts.Identity.ID,
 		At:            a.opts.Now(),
 		Conditions:    a.conditions,
-		Containers:    a.withoutRuns(a.known(a.containers)),
+		Containers:    a.withoutRuns(a.known(containers)),
 		Complete:      a.complete,
 		Alerts:        a.alerts(),
 		Resources:     a.resources,
@@ -64,7 +66,7 @@ func (a *Agent) report() workload.Report {
 		Version:       a.opts.Identity.Version,
 		Format:        topology.Format,
 		PodmanVersion: a.podmanVer,
-		Instances:     a.reportedInstances(),
+		Instances:     instances,
 		Devices:       a.devices.known(),
 		Volumes:       a.work.Volumes(),
 		Networks:      a.work.Networks(),
@@ -109,10 +111,7 @@ func (a *Agent) podmanChanged(s podman.Snapshot) {
 	}
 	containers := make([]workload.Container, 0, len(s.Containers))
 	for _, c := range s.Containers {
-		container := fromPodman(c)
-		container.Node = a.opts.Identity.ID
-		container.NodeName = a.opts.Identity.Name
-		containers = append(containers, container)
+		containers = append(containers, a.ownContainer(c))
 	}
 	a.mu.Lock()
 	down := !s.Up

@@ -136,6 +136,7 @@ type Runner struct {
 	mu                    sync.Mutex
 	pending               inbox
 	statuses              []workload.InstanceStatus
+	running               []podman.Container
 	volumes               []string
 	shares                workload.Shares
 	networkNames          []string
@@ -328,6 +329,14 @@ func (w *Runner) Statuses() []workload.InstanceStatus {
 	return w.statuses
 }
 
+// Running returns the containers of the instances that Statuses shows as running. They can be newer than the last
+// snapshot.
+func (w *Runner) Running() []podman.Container {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.running
+}
+
 // Volumes returns the sorted names of Podman's volumes, except anonymous ones.
 func (w *Runner) Volumes() []string {
 	w.mu.Lock()
@@ -510,17 +519,23 @@ func (w *Runner) reorder() {
 	w.order = lean.SortedFunc(maps.Values(w.units), func(a, b *unit) int { return strings.Compare(a.id, b.id) })
 }
 
-// publish updates the result of Statuses and reports whether it changed.
+// publish updates the results of Statuses and Running, and reports whether the former changed.
 func (w *Runner) publish() (changed bool) {
 	w.updateUnfinished()
 	w.updateCompleted()
 	statuses := make([]workload.InstanceStatus, 0, len(w.order))
+	var running []podman.Container
 	for _, u := range w.order {
-		statuses = append(statuses, w.status(u))
+		s := w.status(u)
+		statuses = append(statuses, s)
+		if s.State.Runs() && u.ctr != nil && u.ctr.State == podman.StateRunning {
+			running = append(running, *u.ctr)
+		}
 	}
 	w.mu.Lock()
 	changed = !reflect.DeepEqual(statuses, w.statuses) && len(statuses)+len(w.statuses) > 0
 	w.statuses = statuses
+	w.running = running
 	w.mu.Unlock()
 	return changed
 }
