@@ -99,6 +99,18 @@ protect() {
 await_protected() { await 'State +protected' piccolo volume show "$1"; }
 await_database() { await 'accepting' piccolo exec db -- pg_isready; }
 
+# await_given_up NODE... waits until the masters no longer take the loss of these nodes for a restart, which is after
+# five seconds. Until then, a command that needs their data says that it tries again.
+await_given_up() {
+  local node since
+  for node; do
+    since=$(piccolo node show "$node" -o json | grep -Po -m 1 '"lost_since": "\K[^"]+')
+    await '' is_past $(($(date -d "${since:?}" +%s) + 6))
+  done
+}
+
+is_past() { (($(date +%s) >= $1)); }
+
 # prepare_nas gives the fifth board an SFTP account, whose key is ~/nas.key.
 prepare_nas() {
   cp ~/plain ~/nas.key
