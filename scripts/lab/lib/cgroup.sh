@@ -154,13 +154,25 @@ cgroup_reclaim() {
   timeout 3 echo 1T >"$file" 2>/dev/null || true
 }
 
+# owned PID [BOARD]: whether cgroup_procs or disk_holders would list this process now.
+owned() {
+  local groups='' mounts=''
+  # Reading starts no process, so little time passes before the caller acts. It fails at the end of the file.
+  IFS= read -rd '' groups 2>/dev/null <"/proc/$1/cgroup" || true
+  if [[ $groups == *"/piccolo-lab/$NAME${2:+/$2}"[/$'\n']* ]]; then return 0; fi
+  IFS= read -rd '' mounts 2>/dev/null <"/proc/$1/mountinfo" || true
+  [[ $mounts == *" $LAB/boards/${2:+$2/}"* ]]
+}
+
 # cgroup_kill [BOARD]: kill -9 until nothing is left. Frozen processes die when they are thawed.
 cgroup_kill() {
-  local pids deadline=$((SECONDS + 20))
+  local pid pids deadline=$((SECONDS + 20))
   while pids=$(cgroup_procs "${1:-}" && disk_holders "${1:-}") && [[ $pids ]]; do
     fuse_abort "${1:-}"
-    # shellcheck disable=SC2086 # a list of numbers
-    kill -9 $pids 2>/dev/null || true
+    for pid in $pids; do
+      # A listed process may have exited since, and one outside the lab may have its PID.
+      if owned "$pid" "${1:-}"; then kill -9 "$pid" 2>/dev/null || true; fi
+    done
     local board
     for board in ${1:-$(board_names)}; do cgroup_thaw "$board"; done
     ((SECONDS < deadline)) || die "cannot kill these processes: ${pids//$'\n'/ }"
