@@ -45,6 +45,18 @@ func TestPowerCut(t *testing.T) {
 	}
 }
 
+func TestFreedDiskStaysFreeAfterPowerCut(t *testing.T) {
+	t.Parallel()
+	b := Up(t, 1, Options{}).Board(1)
+	b.FillDisk()
+	b.FreeDisk()
+	b.PowerCut()
+	b.Start()
+	if _, err := b.TryExec(t.Context(), "fallocate", "-l", "16M", "/var/lib/piccolo/probe"); err != nil {
+		t.Errorf("the disk is full again: %v", err)
+	}
+}
+
 // containers are the states by name.
 func (b *Board) containers() map[string]string {
 	b.lab.t.Helper()

@@ -198,7 +198,10 @@ cmd_disk_full() {
   local disk block free
   disk=$(data_root)
   case ${2:-} in
-    --undo) rm -f "$disk/fill" ;;
+    --undo)
+      rm -f "$disk/fill"
+      sync "$disk" # or a power cut could bring the file back
+      ;;
     '')
       read -r block free < <(stat --file-system --format '%S %a' "$disk")
       fallocate -l $((block * free)) "$disk/fill" 2>/dev/null || true
