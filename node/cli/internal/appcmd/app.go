@@ -409,19 +409,21 @@ func (a *Commands) restartAll(c *ucli.Context, conn *client.HTTP, _ []string) er
 			return err
 		}
 		if !c.Bool("detach") {
-			if app, err = a.FollowApp(c.Context, conn, d); errors.Is(err, errDetached) {
+			settled, err := a.FollowApp(c.Context, conn, d)
+			if errors.Is(err, errDetached) {
 				a.Notef("App %s continues restarting in the background. The remaining apps were not restarted.",
 					display.Sanitize(d.App))
 				return kit.ExitCode(kit.ExitInterrupted)
 			} else if err != nil {
 				return err
 			}
-			if err := SettledError(app); err != nil {
+			if err := SettledError(settled); err != nil {
 				if n+1 < len(apps.Value) {
 					a.Notef("The apps after %s were not restarted.", display.Sanitize(d.App))
 				}
 				return err
 			}
+			app = settled.AppStatus
 		}
 		restarted = append(restarted, app)
 	}

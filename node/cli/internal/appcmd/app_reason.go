@@ -1,11 +1,13 @@
 package appcmd
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -56,4 +58,33 @@ func instancesExplainOutage(service string, instances []workload.InstanceStatus)
 		found = true
 	}
 	return found
+}
+
+// degradedReason returns the reason of a degraded app. That reason explains only the services that are down, so one
+// line follows for each instance that another service is missing.
+func degradedReason(d api.AppDetail) string {
+	lines := []string{cmp.Or(d.Reason, "not all instances are ready")}
+	for _, s := range d.Services {
+		if s.Good >= s.Wanted || s.Down != "" {
+			continue
+		}
+		for _, i := range d.Instances {
+			if i.Service == s.Name && !i.Ready() && !i.Completed {
+				lines = append(lines, instanceLine(i))
+			}
+		}
+	}
+	return strings.Join(lines, "\n  ")
+}
+
+// instanceLine returns an instance's service, state, node and reason.
+func instanceLine(i workload.InstanceStatus) string {
+	line := i.Service + " is " + string(i.State)
+	if i.NodeName != "" {
+		line += " on " + i.NodeName
+	}
+	if i.Reason != "" {
+		line += ": " + i.Reason
+	}
+	return display.Sanitize(line)
 }

@@ -204,9 +204,9 @@ func (a *Commands) updateAndWait(
 	if err != nil || !d.Changed || c.Bool("detach") {
 		return d, err
 	}
-	status, err := a.FollowApp(c.Context, conn, d)
+	settled, err := a.FollowApp(c.Context, conn, d)
 	if err != nil {
 		return d, err
 	}
-	return d, SettledError(status)
+	return d, SettledError(settled)
 }

@@ -267,7 +267,7 @@ func (a *Commands) followChange(c *ucli.Context, conn *client.HTTP, d api.Deploy
 			return unchanged(d, now.Value)
 		}
 	}
-	st, err := a.FollowApp(c.Context, conn, d)
+	settled, err := a.FollowApp(c.Context, conn, d)
 	switch {
 	case errors.Is(err, errDetached):
 		a.Notef("The deployment continues in the background. Run `piccolo app show %s` to see the progress.",
@@ -276,6 +276,7 @@ func (a *Commands) followChange(c *ucli.Context, conn *client.HTTP, d api.Deploy
 	case err != nil:
 		return err
 	}
+	st := settled.AppStatus
 	now := a.appAfterChange(c.Context, conn, st.Name)
 	err = a.Print(st, func(w io.Writer) {
 		succeeded := st.State == workload.AppRunning
@@ -290,7 +291,7 @@ func (a *Commands) followChange(c *ucli.Context, conn *client.HTTP, d api.Deploy
 	}
 	a.networkWarnings(st)
 	a.portWarnings(c.Context, conn, now)
-	return SettledError(st)
+	return SettledError(settled)
 }
 
 // networkWarnings warns about services of an app that cannot reach each other, or have lost a restriction.
@@ -326,7 +327,7 @@ func (a *Commands) printUnchanged(d api.Deployment, now api.AppDetail) error {
 		return err
 	}
 	a.networkWarnings(st)
-	return SettledError(st)
+	return SettledError(now)
 }
 
 // alreadyStarted is unchanged for `app start`, which did not ask for the update that was rolled back.
@@ -361,7 +362,8 @@ func (a *Commands) settledLine(w io.Writer, st workload.AppStatus) {
 }
 
 // SettledError returns the error that describes the app's verdict, or nil.
-func SettledError(st workload.AppStatus) error {
+func SettledError(app api.AppDetail) error {
+	st := app.AppStatus
 	hint := "run `piccolo app show " + st.Name + "` for details; " + remedy(st)
 	why := st.Reason
 	if len(st.Log) > 0 {
@@ -381,7 +383,7 @@ func SettledError(st workload.AppStatus) error {
 	case v == workload.VerdictFailed:
 		return api.Conflictf("revision %d of app %s failed: %s", st.Revision, st.Name, why).WithHint("%s", hint)
 	case v == workload.VerdictDegraded:
-		return api.Unavailablef("app %s: %s", st.Name, cmp.Or(st.Reason, "not all instances are ready")).
+		return api.Unavailablef("app %s: %s", st.Name, degradedReason(app)).
 			WithHint("run `piccolo app show %s` for details", st.Name)
 	}
 	return nil

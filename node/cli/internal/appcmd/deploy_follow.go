@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 var (
@@ -42,8 +43,8 @@ type following struct {
 }
 
 // FollowApp shows the progress of an app until it settles: as a live table on a terminal, otherwise as one line per
-// change.
-func (a *Commands) FollowApp(ctx context.Context, conn *client.HTTP, d api.Deployment) (workload.AppStatus, error) {
+// change. The result has only the app's last status and instances.
+func (a *Commands) FollowApp(ctx context.Context, conn *client.HTTP, d api.Deployment) (api.AppDetail, error) {
 	f := &following{
 		app:       a,
 		conn:      conn,
@@ -61,15 +62,17 @@ func (a *Commands) FollowApp(ctx context.Context, conn *client.HTTP, d api.Deplo
 		return f.change(ctx, ch)
 	})
 	stop()
+	last := api.AppDetail{AppStatus: f.status, Instances: slices.Collect(maps.Values(f.instances))}
+	lean.SortFunc(last.Instances, workload.InstanceStatus.Compare)
 	switch {
 	case errors.Is(err, errSettled), context.Cause(ctx) == errSettled:
-		return f.status, nil
+		return last, nil
 	case ctx.Err() != nil:
-		return f.status, errDetached
+		return last, errDetached
 	case err == nil:
 		err = errors.New("the master closed the stream: run `piccolo app show " + d.App + "` to see the progress")
 	}
-	return f.status, err
+	return last, err
 }
 
 func (f *following) change(ctx context.Context, ch feed.Change) error {
