@@ -95,6 +95,7 @@ board() {
   if [[ $command =~ ^($NOT_EMULATED)$ ]] && emulated "$B"; then die "$command is not supported on $B, an ARM board under QEMU" 4; fi
 }
 
-running() { [[ -s $D/init.pid ]] && kill -0 "$(<"$D/init.pid")" 2>/dev/null; }
+# init.pid remains when a board's init exits by itself, and another process may then get that PID.
+running() { [[ -s $D/init.pid ]] && owned "$(<"$D/init.pid")" "$B"; }
 
 need_running() { running || die "$B is off (lab start $B)" 5; }

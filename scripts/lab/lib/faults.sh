@@ -17,11 +17,12 @@ pids_named() {
 
 # signal_named SIGNAL NAME
 signal_named() {
-  local pids
+  local pid pids
   pids=$(pids_named "$2")
   [[ $pids ]] || die "no process \"$2\" runs on $B" 3
-  # shellcheck disable=SC2086 # a list of numbers
-  kill -s "$1" $pids
+  for pid in $pids; do
+    if owned "$pid" "$B"; then kill -s "$1" "$pid"; fi
+  done
 }
 
 cmd_freeze() {
