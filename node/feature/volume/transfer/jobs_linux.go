@@ -214,9 +214,11 @@ func (j job) export(ctx context.Context, path string, resolved bool, out io.Writ
 			return err
 		}
 	}
+	// The blocking factor is tar's default. With a larger one, the user's tar would exit before it has read the padding,
+	// and break the pipe.
 	// ACLs and capabilities are extended attributes. SELinux labels are valid only on this node.
 	tar := exec.CommandContext(ctx, "tar",
-		"--create", "--file=-", "--format=posix", "--blocking-factor=64", "--numeric-owner",
+		"--create", "--file=-", "--format=posix", "--blocking-factor=20", "--numeric-owner",
 		"--sparse", "--xattrs", "--xattrs-include=*",
 		"--xattrs-exclude=security.selinux", "--xattrs-exclude="+createdAttribute,
 		"--pax-option=delete=atime,delete=ctime", "--warning=none", "--no-unquote", name)

@@ -101,6 +101,22 @@ func TestSingleFileSurvivesARoundTrip(t *testing.T) {
 	}
 }
 
+// If tar exits before it has read the whole export, the command that writes to its pipe can die of SIGPIPE.
+func TestTarReadsAnExportToItsEnd(t *testing.T) {
+	const block, record = 512, 20 * 512
+	dir := t.TempDir()
+	for size := 0; size <= record; size += block {
+		must(t, os.WriteFile(filepath.Join(dir, "file"), bytes.Repeat([]byte("x"), size), 0o600))
+		pipeline := exec.CommandContext(t.Context(), "sh", "-ec", "tar -tf - >/dev/null; cat")
+		pipeline.Stdin = exported(t, dir)
+		unread, err := pipeline.Output()
+		must(t, err)
+		if len(unread) > 0 {
+			t.Errorf("with a file of %d bytes, tar left %d bytes unread", size, len(unread))
+		}
+	}
+}
+
 func gzipped(t testing.TB, b []byte) []byte {
 	var out bytes.Buffer
 	w := gzip.NewWriter(&out)
