@@ -111,6 +111,13 @@ await_given_up() {
 
 is_past() { (($(date +%s) >= $1)); }
 
+# write_after_first_backup leaves the database with one backup, and with writes that the backup lacks. The steps that
+# "backup now" prints depend on both.
+write_after_first_backup() {
+  await 'home/pgdata +nas +(now|[0-9]+s ago) ' piccolo backup status
+  piccolo exec -u postgres db -- psql -c CHECKPOINT
+}
+
 # prepare_nas gives the fifth board an SFTP account, whose key is ~/nas.key.
 prepare_nas() {
   cp ~/plain ~/nas.key
