@@ -3,6 +3,7 @@
 package system
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -62,4 +63,38 @@ func TestSpaceOfProtectedVolumes(t *testing.T) {
 	m.deleted()
 	m.states(databaseTime, isReady, l.Boards()...)
 	m.piccolo(m.master, ok(), "node label board1 note=accepted")
+}
+
+// TestWriterRecoversFromAFullCard has no copy to fail over to, so the volume must return on the same node.
+func TestWriterRecoversFromAFullCard(t *testing.T) {
+	m := startMirrored(t, 3, 1, "{x-piccolo: {copies: 1, size: 256MiB}}")
+	writer, mirror := m.roles()
+	m.check("start", false)
+	mirror.PowerCut()
+	m.reaches("unprotected")
+
+	// Whether ext4 needs a block for a write to an allocated image depends on the kernel and on chance. It always needs
+	// one for a hole, so the image gets holes where the volume has a file of zeros.
+	const writeZeros = `cd /run/piccolo-volumes/*; dd if=/dev/zero of=zeros bs=1M count=32 conv=notrunc,fsync status=none`
+	const punchHoles = `filefrag -e -b4096 zeros | awk -F '[:. ]+' '/^ *[0-9]+:/ { print $5, $7 }' |
+while read -r first count; do fallocate --punch-hole -o $((first * 4096)) -l $((count * 4096)) ` + dataDir + `/disks/*/image; done`
+	writer.Exec("sh", "-ec", writeZeros+"\n"+punchHoles)
+
+	m.Eventually(databaseTime, "a write fails", func() error {
+		writer.FillDisk() // again, because the node deletes old history to make room
+		if _, err := writer.TryExec(t.Context(), "sh", "-ec", writeZeros); err == nil {
+			return errors.New("it succeeded")
+		}
+		return nil
+	})
+	m.shows(m.master, "volume show shop/data", "no space left on device: free up space on this node")
+
+	writer.FreeDisk()
+	m.commitsOn(writer)
+	m.check("full card of the writer", false)
+	mirror.Start()
+	m.roles()
+	writer.PowerCut()
+	m.commitsOn(mirror)
+	m.check("failover to the copy that has caught up", false)
 }

@@ -68,6 +68,8 @@ type process struct {
 	cancel context.CancelFunc
 	done   chan error
 	dead   atomic.Bool
+	// detached means that the disk has asked to cut off its mount.
+	detached atomic.Bool
 	// fuse is the number of file operations after which the process dies, if it is positive.
 	fuse  atomic.Int64
 	magic [8]byte
@@ -265,6 +267,7 @@ func (n *node) start() {
 	p := &process{n: n, done: make(chan error, 1)}
 	var err error
 	p.Disk, err = Open(Options{Dir: n.dir, Node: n.id, Memory: n.memory, Dial: p.dial, second: n.c.second, minute: n.c.minute,
+		Detach:      func() { p.detached.Store(true) },
 		journalSize: smallJournal, Changed: func() { kick(n.c.wake) }, wrap: func(f *os.File) storage { return faulty{f, p} }})
 	n.c.must(err)
 	ctx, cancel := context.WithCancel(context.Background())

@@ -36,7 +36,10 @@ type Options struct {
 	Dial func(ctx context.Context, node string) (net.Conn, error)
 	// Changed is called by Run when Status or Ready may have changed.
 	Changed func()
-	Logger  *slog.Logger
+	// Detach is called by Run while the disk is Broken. It must cut off the mount, which relies on writes that the next
+	// run lacks.
+	Detach func()
+	Logger *slog.Logger
 
 	// Tests scale all timeouts with second and all schedules with minute, shrink the journal, and inject
 	// faults with wrap.
@@ -50,7 +53,7 @@ type Disk struct {
 	Options
 	log               *chain.Log
 	changed, scrubNow chan struct{}
-	// journaled means that the previous process left a journal.
+	// journaled means that the previous process, or the writer that resume has replaced, left a journal.
 	journaled bool
 
 	// The locks are taken in the order of their declaration.
@@ -108,6 +111,17 @@ func Open(o Options) (*Disk, error) {
 
 // Run serves the disk until ctx ends. It then stores what the next process needs to continue, and closes the disk.
 func (d *Disk) Run(ctx context.Context) error {
+	d.watch(ctx)
+	d.applying.Lock()
+	defer d.applying.Unlock()
+	d.set(func() { d.stopped = true })
+	holds := d.resign(ErrStopped)
+	return errors.Join(d.update(func(s *stored) { s.Holds = holds }), d.log.Close(), d.file.raw.Close())
+}
+
+// watch announces changes and attends to a broken writer, until ctx ends.
+func (d *Disk) watch(ctx context.Context) {
+	var spaceCheck <-chan time.Time
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
@@ -115,13 +129,30 @@ func (d *Disk) Run(ctx context.Context) error {
 			if d.Changed != nil {
 				d.Changed()
 			}
+		case <-spaceCheck:
+			spaceCheck = nil
+			d.resume()
+		}
+		if d.Broken() {
+			d.detach()
+		}
+		if spaceCheck == nil {
+			spaceCheck = d.nextSpaceCheck()
 		}
 	}
-	d.applying.Lock()
-	defer d.applying.Unlock()
-	d.set(func() { d.stopped = true })
-	holds := d.resign(ErrStopped)
-	return errors.Join(d.update(func(s *stored) { s.Holds = holds }), d.log.Close(), d.file.raw.Close())
+}
+
+func (d *Disk) detach() {
+	if d.Detach != nil {
+		d.Detach()
+	}
+}
+
+// Broken reports whether this node's writer fails all requests for the rest of its run.
+func (d *Disk) Broken() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.writer != nil && d.writer.broken != nil
 }
 
 // set changes fields that mu guards, and announces the change.

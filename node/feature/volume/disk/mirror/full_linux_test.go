@@ -12,6 +12,47 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 )
 
+func TestWriterResumesWhenItsCardHasSpaceAgainAsRoot(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, quick, 1, state.Record{Size: mib})
+	b := c.nodes["b"]
+	c.must(b.stop())
+	if err := unix.Mount("tmpfs", b.dir, "tmpfs", 0, "size=32m"); err != nil {
+		t.Skip("cannot mount a file system:", err)
+	}
+	defer unix.Unmount(b.dir, unix.MNT_DETACH)
+	b.start()
+	c.await("the new copy", func() bool { return c.disk("b").Status().Holds != 0 })
+	kept := c.fill(c.writer(), 0, chunkSize)
+	c.equal()
+	c.nodes["a"].isolated.Store(true)
+	c.await("a failover", func() bool { return c.current().Writer == "b" })
+	w := c.writer()
+
+	junk := filepath.Join(b.dir, "junk")
+	b.setHook(failing("write", imageName, unix.ENOSPC))
+	if err := os.WriteFile(junk, make([]byte, 32*mib), 0o600); !errors.Is(err, unix.ENOSPC) {
+		t.Fatal("the file system is not full:", err)
+	}
+	_, err := w.WriteAt(aligned(blockSize), chunkSize) // is held in memory, and fails in the background
+	c.must(err)
+	c.await("the end of the mount", b.process.Load().detached.Load)
+	if s := w.Status(); !s.Failed || !strings.HasSuffix(s.Problem, "free up space on this node") {
+		t.Errorf("status = %+v, want a failure with the advice to free up space", s)
+	}
+	if w.resume(); !w.Broken() {
+		t.Error("the writer has resumed, although its card is still full")
+	}
+
+	b.setHook(nil)
+	c.must(os.Remove(junk))
+	c.expect(c.writer(), 0, kept)
+	c.nodes["a"].isolated.Store(false)
+	c.fill(c.writer(), 0, mib)
+	c.equal()
+	c.must(b.stop())
+}
+
 func TestFullNodeCanTakeOverAndWriteAsRoot(t *testing.T) {
 	c, a, b := pair(t, mib)
 	c.must(b.stop())

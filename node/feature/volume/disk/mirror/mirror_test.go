@@ -332,6 +332,9 @@ func TestWriterFailsOverAfterAnIOError(t *testing.T) {
 			if a.setHook(nil); first == nil || w.Flush() == nil || !w.Status().Failed {
 				t.Fatalf("the error was forgotten: %v, %+v", first, w.Status())
 			}
+			if w.resume(); !w.Broken() {
+				t.Error("the writer has resumed after an error that free space does not cure")
+			}
 			c.setMaster(true)
 			c.await("a failover", func() bool { return c.current().Writer == "b" })
 			c.expect(c.writer(), 0, data)

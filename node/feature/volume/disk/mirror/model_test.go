@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -274,4 +275,43 @@ func TestNoFlushedWriteIsLost(t *testing.T) {
 	}
 	runModel(t, 1, 1, 20)
 	runModel(t, 2, 2, 12)
+}
+
+// fullRound fills the writer's card while a client works, and frees it again. The masters may fail over meanwhile.
+func (m *model) fullRound() {
+	w := m.protected()
+	n := m.nodes[w.Node]
+	var allowed atomic.Int64
+	allowed.Store(m.random.Int64N(20))
+	m.setMaster(m.random.IntN(3) == 0)
+	n.setHook(func(op, name string) error {
+		needsSpace := op != "read" && (name == imageName || name == journalName)
+		if needsSpace && allowed.Add(-1) < 0 {
+			return syscall.ENOSPC
+		}
+		return nil
+	})
+	m.await("a failed request", func() bool { return m.work(w, m.random, new(atomic.Int64), new(atomic.Bool)) != nil })
+	n.setHook(nil)
+	m.await("the end of the run", func() bool { return !w.Broken() })
+	m.setMaster(true)
+	m.await("the record", func() bool { return m.writer().Record().Version == m.current().Version })
+	m.check(false)
+}
+
+func TestNoFlushedWriteIsLostOnAFullCard(t *testing.T) {
+	for copies := range 3 {
+		t.Run(fmt.Sprint(copies, " copies"), func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, 30*time.Millisecond, copies, state.Record{Size: modelBlocks * blockSize})
+			m := &model{cluster: c, random: rand.New(rand.NewPCG(uint64(copies), 0)), had: map[versions]bool{{}: true}}
+			for range 8 {
+				m.fullRound()
+				m.consistent()
+			}
+			if copies == 0 {
+				m.awaitHistory(m.nodes["a"])
+			}
+		})
+	}
 }

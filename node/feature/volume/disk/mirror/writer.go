@@ -214,12 +214,16 @@ func (w *writer) stop(cause error) chain.Stamp {
 	return left
 }
 
-// fail makes all requests fail until the next epoch or process. After a failed write or sync, nothing tells what the
-// image contains, so the copies must not receive any more of it.
+// fail makes all requests fail for the rest of the run. After a failed write or sync, nothing tells what the image
+// contains, so the copies must not receive any more of it.
 func (w *writer) fail(err error) error {
 	w.d.Logger.Error("the disk has failed", "error", err)
 	endRun(w.d.Memory)
-	err = fmt.Errorf("%w: check this node's SD card or disk, then reboot the node", err)
+	advice := "check this node's SD card or disk, then reboot the node"
+	if isFull(err) {
+		advice = "free up space on this node"
+	}
+	err = fmt.Errorf("%w: %s", err, advice)
 	w.d.set(func() {
 		w.err = cmp.Or(w.err, err)
 		w.broken = cmp.Or(w.broken, err)

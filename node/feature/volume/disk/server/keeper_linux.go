@@ -179,6 +179,7 @@ func (k *keeper) runMirror() (err error) {
 		Memory:  k.memory,
 		Logger:  k.logger.With("disk", k.id),
 		Changed: func() { k.update(func() {}) },
+		Detach:  k.detachIfBroken,
 		Dial: func(ctx context.Context, node string) (net.Conn, error) {
 			d, _ := k.desired()
 			return k.dial(ctx, k.id, node, d.Addresses[node])
@@ -340,6 +341,16 @@ func (k *keeper) failDevice() {
 			k.device = nil
 			wake.Up(k.changed)
 		})
+	}
+}
+
+// detachIfBroken makes the device of a broken writer fail. The writer may have failed in the background, so that no
+// request has returned an error yet. Nothing can be attached until it is replaced.
+func (k *keeper) detachIfBroken() {
+	k.changing.Lock()
+	defer k.changing.Unlock()
+	if engine, _ := k.engineAndDevice(); engine != nil && engine.Broken() {
+		k.failDevice()
 	}
 }
 
