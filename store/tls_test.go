@@ -27,11 +27,13 @@ type testCA struct {
 	key    *ecdsa.PrivateKey
 	dir    string
 	serial int64
+	// nodeKeys holds the key of each node, by name.
+	nodeKeys map[string]*ecdsa.PrivateKey
 }
 
 func newCA(t testing.TB) *testCA {
 	t.Helper()
-	ca := &testCA{dir: t.TempDir()}
+	ca := &testCA{dir: t.TempDir(), nodeKeys: map[string]*ecdsa.PrivateKey{}}
 	ca.key = must[*ecdsa.PrivateKey](t)(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "ca"}, NotAfter: time.Now().Add(time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
@@ -46,12 +48,17 @@ func (ca *testCA) file(name string) string { return filepath.Join(ca.dir, name) 
 // peerName is what only masters have in their certificates.
 const peerName = "master.piccolo.internal"
 
-// issue writes name.crt and name.key, in place of older ones, and returns the
-// serial number. The certificate bears these names and addresses beside its own.
+// issue writes name.crt and returns its serial number. The certificate has these names and addresses beside its own.
+// Like a node's renewal, it keeps name.key and replaces the certificate atomically, because a member may be reading both.
 func (ca *testCA) issue(t testing.TB, name string, names ...string) int64 {
 	t.Helper()
 	ca.serial++
-	key := must[*ecdsa.PrivateKey](t)(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := ca.nodeKeys[name]
+	if key == nil {
+		key = must[*ecdsa.PrivateKey](t)(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+		ca.nodeKeys[name] = key
+		writePEM(t, ca.file(name+".key"), "PRIVATE KEY", must[[]byte](t)(x509.MarshalPKCS8PrivateKey(key)))
+	}
 	template := &x509.Certificate{SerialNumber: big.NewInt(ca.serial), Subject: pkix.Name{CommonName: "node:" + name},
 		NotAfter: time.Now().Add(time.Hour), DNSNames: []string{name + ".piccolo.internal"}, IPAddresses: []net.IP{net.IPv4(192, 0, 2, 1)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}}
@@ -64,7 +71,6 @@ func (ca *testCA) issue(t testing.TB, name string, names ...string) int64 {
 	}
 	der := must[[]byte](t)(x509.CreateCertificate(rand.Reader, template, ca.cert, &key.PublicKey, ca.key))
 	writePEM(t, ca.file(name+".crt"), "CERTIFICATE", der)
-	writePEM(t, ca.file(name+".key"), "PRIVATE KEY", must[[]byte](t)(x509.MarshalPKCS8PrivateKey(key)))
 	return ca.serial
 }
 
@@ -74,7 +80,8 @@ func (ca *testCA) tls(name string) store.PeerTLS {
 
 func writePEM(t testing.TB, path, kind string, der []byte) {
 	t.Helper()
-	check(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600))
+	check(t, os.WriteFile(path+".new", pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600))
+	check(t, os.Rename(path+".new", path))
 }
 
 // dial shakes hands with the peer port as name ("": without certificate) and
@@ -171,6 +178,17 @@ type handshake struct {
 	err    error
 }
 
+func nextHandshake(t *testing.T, seen <-chan handshake) handshake {
+	t.Helper()
+	select {
+	case h := <-seen:
+		return h
+	case <-time.After(time.Minute):
+		t.Fatal("the member has not connected for a minute")
+		return handshake{}
+	}
+}
+
 func (ca *testCA) runBeside(t *testing.T, name, peer string) {
 	t.Helper()
 	opts := storetest.Options(t)
@@ -191,16 +209,16 @@ func TestPeerDialsOnlyMastersWithCurrentCertificate(t *testing.T) {
 
 	master, seen := ca.impostor(t, "n-other")
 	ca.runBeside(t, "n-other", master)
-	if h := <-seen; h.err != nil || h.serial != first {
+	if h := nextHandshake(t, seen); h.err != nil || h.serial != first {
 		t.Fatalf("a master at its place: %+v", h)
 	}
 	second := ca.issue(t, "n-test", peerName)
-	eventually(t, "the renewed certificate is shown", func() bool { h := <-seen; return h.err == nil && h.serial == second })
+	eventually(t, "the renewed certificate is shown", func() bool { h := nextHandshake(t, seen); return h.err == nil && h.serial == second })
 
 	for _, name := range []string{"n-sub", "n-sub-here"} {
 		sub, seen := ca.impostor(t, name)
 		ca.runBeside(t, name, sub)
-		if h := <-seen; h.err == nil || !strings.Contains(h.err.Error(), "bad certificate") {
+		if h := nextHandshake(t, seen); h.err == nil || !strings.Contains(h.err.Error(), "bad certificate") {
 			t.Errorf("%s at a master's place: %+v, want it refused for its certificate", name, h)
 		}
 	}
