@@ -68,11 +68,12 @@ cmd_kill() {
   [[ -e $D/frozen ]] || wait_until 30 "${2:-piccolo} on $B ends" ended $pids
 }
 
-# ended PID...: no thread of them has a file open any more.
+# ended PID...: all their threads are gone or zombies. An empty /proc/PID/fd is not enough, because the kernel releases
+# the files and their locks later.
 ended() {
   local pid
   for pid; do
-    if compgen -G "/proc/$pid/task/*/fd/*" >/dev/null; then return 1; fi
+    if grep -qsE '^State:\s+[^ZX[:space:]]' "/proc/$pid/task/"*/status; then return 1; fi
   done
 }
 
