@@ -5,6 +5,8 @@ package lab
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -58,7 +60,26 @@ func Up(t testing.TB, boards int, o Options) *Lab {
 	for i := range boards {
 		l.boards = append(l.boards, &Board{Name: fmt.Sprintf("board%d", i+1), lab: l})
 	}
+	t.Cleanup(l.logConsoleErrors)
 	return l
+}
+
+// logConsoleErrors shows why spawned commands have exited, if the test has failed. Their errors reach only the console.
+func (l *Lab) logConsoleErrors() {
+	if !l.t.Failed() {
+		return
+	}
+	for _, b := range l.boards {
+		console, err := os.ReadFile(filepath.Join(l.Dir(), "boards", b.Name, "console.log"))
+		if err != nil {
+			continue // the test has removed the lab
+		}
+		for line := range strings.Lines(string(console)) {
+			if strings.HasPrefix(line, "Error: ") || strings.HasPrefix(line, "panic: ") || strings.HasPrefix(line, "fatal error: ") {
+				l.t.Logf("console of %s: %s", b.Name, strings.TrimSpace(line))
+			}
+		}
+	}
 }
 
 // New returns a lab that has not been started. It is removed when the test ends.
