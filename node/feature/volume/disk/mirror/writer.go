@@ -214,8 +214,8 @@ func (w *writer) stop(cause error) chain.Stamp {
 	return left
 }
 
-// fail makes all requests fail for the rest of the run. After a failed write or sync, nothing tells what the image
-// contains, so the copies must not receive any more of it.
+// fail makes all requests fail for the rest of the run. After a failed write or sync, the image's content is
+// unknown, so the copies must not receive any more of it.
 func (w *writer) fail(err error) error {
 	w.d.Logger.Error("the disk has failed", "error", err)
 	endRun(w.d.Memory)
