@@ -88,6 +88,7 @@ while read -r first count; do fallocate --punch-hole -o $((first * 4096)) -l $((
 		return nil
 	})
 	m.shows(m.master, "volume show shop/data", "no space left on device: free up space on this node")
+	m.shows(m.master, "volume show shop/data", "fix the problem on "+writer.Name+", or ")
 
 	writer.FreeDisk()
 	m.commitsOn(writer)

@@ -205,6 +205,8 @@ func (s *Service) recoveryHint(r Record, f state.Facts) string {
 		hint = "join a node that has the disk again, or "
 	case writer.Lost, member && !r.Verified(f.Cluster):
 		hint = "bring the node back, or "
+	case writer.Status.Failed:
+		hint = "fix the problem on " + s.nameOf(r.Writer) + ", or "
 	}
 	if len(heirs) == 0 {
 		return hint + fmt.Sprintf("restore a backup with `piccolo volume restore %s --key FILE`", r.label())
