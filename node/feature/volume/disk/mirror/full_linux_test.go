@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -12,17 +13,24 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 )
 
+// replaceCard gives a copy's node an empty file system of size bytes, and waits until the copy is current again.
+func (c *cluster) replaceCard(name string, size int) {
+	c.t.Helper()
+	n := c.nodes[name]
+	c.must(n.stop())
+	if err := unix.Mount("tmpfs", n.dir, "tmpfs", 0, "size="+strconv.Itoa(size)); err != nil {
+		c.t.Skip("cannot mount a file system:", err)
+	}
+	c.t.Cleanup(func() { c.must(unix.Unmount(n.dir, unix.MNT_DETACH)) })
+	n.start()
+	c.await("the new copy", func() bool { return c.disk(name).Status().Holds != 0 })
+}
+
 func TestWriterResumesWhenItsCardHasSpaceAgainAsRoot(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, quick, 1, state.Record{Size: mib})
 	b := c.nodes["b"]
-	c.must(b.stop())
-	if err := unix.Mount("tmpfs", b.dir, "tmpfs", 0, "size=32m"); err != nil {
-		t.Skip("cannot mount a file system:", err)
-	}
-	defer unix.Unmount(b.dir, unix.MNT_DETACH)
-	b.start()
-	c.await("the new copy", func() bool { return c.disk("b").Status().Holds != 0 })
+	c.replaceCard("b", 32*mib)
 	kept := c.fill(c.writer(), 0, chunkSize)
 	c.equal()
 	c.nodes["a"].isolated.Store(true)
@@ -55,13 +63,7 @@ func TestWriterResumesWhenItsCardHasSpaceAgainAsRoot(t *testing.T) {
 
 func TestFullNodeCanTakeOverAndWriteAsRoot(t *testing.T) {
 	c, a, b := pair(t, mib)
-	c.must(b.stop())
-	if err := unix.Mount("tmpfs", b.dir, "tmpfs", 0, "size=8m"); err != nil {
-		t.Skip("cannot mount a file system:", err)
-	}
-	defer unix.Unmount(b.dir, unix.MNT_DETACH)
-	b.start()
-	c.await("the new copy", func() bool { return c.disk("b").Status().Holds != 0 })
+	c.replaceCard("b", 8*mib)
 	kept := c.fill(c.writer(), 0, chunkSize)
 	c.equal()
 	c.await("a base", func() bool { return len(c.disk("b").Log().History().Chains) > 0 })
