@@ -85,7 +85,7 @@ func DialAgent(ctx context.Context, address string, config *tls.Config) (*Agent,
 			Timeout:             math.MaxInt64,
 			PermitWithoutStream: true,
 		}),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(16<<20)),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(16<<20), grpc.ForceCodecV2(piccolov1.NewCodec())),
 	)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("connect to %s: %w", address, err), conn.Close())

@@ -48,6 +48,7 @@ func New(s *api.Service, identify Identify, logger *slog.Logger) http.Handler {
 	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))
 	g := grpc.NewServer(
 		grpc.MaxRecvMsgSize(MaxMessage),
+		grpc.ForceServerCodecV2(piccolov1.NewCodec()),
 		grpc.UnaryInterceptor(func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (resp any, err error) {
 			defer recovered(logger, info.FullMethod, &err)
 			resp, err = handle(ctx, req)
