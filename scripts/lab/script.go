@@ -92,29 +92,61 @@ func (s Script) Dir() string { return filepath.Join(labsDir, s.Name) }
 // Process returns the host PID of the process on a board that runs program with one of the given first arguments, or 0 if
 // there is none. init is the host PID of the board's init.
 func Process(init int, program string, arguments ...string) (int, error) {
-	board, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", init))
+	pids, err := candidates(init, program, arguments)
 	if err != nil {
 		return 0, fmt.Errorf("find %s on a board: %w", program, err)
 	}
-	dirs, err := filepath.Glob("/proc/[0-9]*")
-	if err != nil {
-		return 0, err
+	if len(pids) == 0 {
+		return 0, nil
 	}
-	for _, dir := range dirs {
+	return pids[0], nil
+}
+
+// candidates returns all processes that Process could return. It skips their children, because a child has its parent's
+// program and arguments between fork and exec.
+func candidates(init int, program string, arguments []string) ([]int, error) {
+	board, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", init))
+	if err != nil {
+		return nil, err
+	}
+	matches := func(pid int) bool {
+		dir := fmt.Sprintf("/proc/%d", pid)
 		exe, _ := os.Readlink(dir + "/exe")
 		if filepath.Base(strings.TrimSuffix(exe, " (deleted)")) != program {
-			continue
+			return false
 		}
-		if of, _ := os.Readlink(dir + "/ns/pid"); of != board {
-			continue
+		if namespace, _ := os.Readlink(dir + "/ns/pid"); namespace != board {
+			return false
 		}
 		line, _ := os.ReadFile(dir + "/cmdline")
 		words := strings.Split(string(line), "\x00")
-		if len(words) > 1 && slices.Contains(arguments, words[1]) {
-			return strconv.Atoi(filepath.Base(dir))
+		return len(words) > 1 && slices.Contains(arguments, words[1])
+	}
+	entries, err := os.ReadDir("/proc")
+	if err != nil {
+		return nil, err
+	}
+	var found []int
+	for _, entry := range entries {
+		pid, err := strconv.Atoi(entry.Name())
+		if err != nil || !matches(pid) {
+			continue
+		}
+		parent, exists := parentOf(pid)
+		if exists && !matches(parent) {
+			found = append(found, pid)
 		}
 	}
-	return 0, nil
+	return found, nil
+}
+
+// parentOf returns the PID of a process's parent, or false if the process has exited.
+func parentOf(pid int) (int, bool) {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, field, _ := strings.Cut(string(status), "\nPPid:")
+	var parent int
+	_, err := fmt.Sscan(field, &parent)
+	return parent, err == nil
 }
 
 // Daemon returns the host PID of a board's piccolo daemon, or 0 if there is none.

@@ -1,12 +1,14 @@
 package lab
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -123,8 +125,10 @@ func TestLabOfADeadProcessIsOrphaned(t *testing.T) {
 	}
 }
 
-// A process is known by its program, its first argument and the board that it runs on.
-func TestProcessIsFoundByProgramAndArgument(t *testing.T) {
+// startAgent runs a script with a copy of the shell that is named agent, and returns its PID. The script must print a line
+// when it is ready, and exit when its input ends.
+func startAgent(t *testing.T, script string) int {
+	t.Helper()
 	shell, err := os.ReadFile("/bin/sh")
 	if err != nil {
 		t.Fatal(err)
@@ -133,21 +137,47 @@ func TestProcessIsFoundByProgramAndArgument(t *testing.T) {
 	if err := os.WriteFile(path, shell, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	agent := exec.Command(path, "-c", "read line")
-	line, err := agent.StdinPipe()
+	agent := exec.Command(path, "-c", script)
+	input, err := agent.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	output, err := agent.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := agent.Start(); err != nil {
 		t.Fatal(err)
 	}
-	defer func() { line.Close(); _ = agent.Wait() }() // 1: it has read no line
-	for argument, want := range map[string]int{"-c": agent.Process.Pid, "-e": 0} {
+	t.Cleanup(func() {
+		input.Close()
+		_ = agent.Wait() // read fails at the end of the input
+	})
+	if _, err := bufio.NewReader(output).ReadString('\n'); err != nil {
+		t.Fatal(err)
+	}
+	return agent.Process.Pid
+}
+
+// A process is known by its program, its first argument and the board that it runs on.
+func TestProcessIsFoundByProgramAndArgument(t *testing.T) {
+	agent := startAgent(t, "echo ready; read line")
+	for argument, want := range map[string]int{"-c": agent, "-e": 0} {
 		if pid, err := Process(os.Getpid(), "agent", "-x", argument); pid != want || err != nil {
 			t.Errorf("with %s: %d, %v, want %d", argument, pid, err, want)
 		}
 	}
 	if _, err := Process(0, "agent", "-c"); err == nil {
 		t.Error("a board that is off was looked at")
+	}
+}
+
+// A fault must hit the daemon, and not a command that the daemon is starting. A subshell is such a child that never calls
+// exec. The test checks all candidates, because the child is listed first only after the PIDs have wrapped around.
+func TestProcessIsNotAForkedChild(t *testing.T) {
+	agent := startAgent(t, "(echo ready; read line); exit")
+	pids, err := candidates(os.Getpid(), "agent", []string{"-c"})
+	if want := []int{agent}; err != nil || !slices.Equal(pids, want) {
+		t.Errorf("candidates() = %v, %v, want %v", pids, err, want)
 	}
 }

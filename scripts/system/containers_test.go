@@ -74,7 +74,9 @@ func (c *cluster) changes(b *lab.Board) {
 // podmanAway stops, freezes and restarts Podman's service: a condition of the
 // node, and nothing that its daemon dies of.
 func (c *cluster) podmanAway(b *lab.Board) {
-	w, daemon := c.watch("node"), b.Exec("pgrep", "-x", "piccolo")
+	// Only the oldest process counts, because a child has the daemon's name between fork and exec.
+	daemonPID := func() string { return b.Exec("pgrep", "--oldest", "-x", "piccolo") }
+	w, daemon := c.watch("node"), daemonPID()
 	b.StopPodman()
 	w.state(ready, b, isPodmanDown)
 	c.shows(c.Board(1), "status", `(?s)Problems:.*error `+b.Name)
@@ -86,7 +88,7 @@ func (c *cluster) podmanAway(b *lab.Board) {
 	w.state(2*ready, b, isPodmanDown)
 	b.Thaw("podman")
 	w.state(ready, b, isReady)
-	if now := b.Exec("pgrep", "-x", "piccolo"); now != daemon {
+	if now := daemonPID(); now != daemon {
 		c.t.Errorf("piccolo on %s was pid %s, now %s", b.Name, daemon, now)
 	}
 }

@@ -3,6 +3,14 @@
 # (cut FROM TO, loss BOARD PERCENT, delay BOARD MS JITTER); after each change the switch gets all of them again, in
 # one step. Sourced by ../lab.
 
+# is_daemon PID: a child of the daemon has the same program and arguments between fork and exec, so the parent decides.
+is_daemon() {
+  local parent
+  parent=$(awk '$1 == "PPid:" { print $2 }' "/proc/$1/status" 2>/dev/null) || return
+  [[ ! /proc/$parent/exe -ef /proc/$1/exe ]] || return
+  grep -sqzxE 'run|init|join' "/proc/$1/cmdline"
+}
+
 # pids_named NAME: processes of the board that run this program; of piccolo only the daemon, not its commands.
 pids_named() {
   local pid name=$1 program
@@ -10,7 +18,7 @@ pids_named() {
     program=$(readlink "/proc/$pid/exe" 2>/dev/null) || continue
     program=${program% (deleted)}
     [[ ${program##*/} == "$name" ]] || continue
-    if [[ $name == piccolo ]] && ! tr '\0' '\n' <"/proc/$pid/cmdline" 2>/dev/null | grep -qxE 'run|init|join'; then continue; fi
+    if [[ $name == piccolo ]] && ! is_daemon "$pid"; then continue; fi
     echo "$pid"
   done
 }
