@@ -313,6 +313,10 @@ func (c containers) Remove(ctx context.Context, id string, force, volumes bool) 
 // the known masters. A restored master does that if the gossip keys have changed since its backup.
 func (d *daemon) possibleMasters() (addresses []string) {
 	for _, ip := range d.mesh.UnknownCallers() {
+		// A node adopts the address from which it reaches a master, and the tunnel cannot run over its own address.
+		if d.network != nil && d.network.Contains(ip) {
+			continue
+		}
 		addresses = append(addresses, net.JoinHostPort(ip.String(), strconv.Itoa(d.opts.APIPort)))
 		for _, master := range d.agent.View().Masters() {
 			if _, port, err := net.SplitHostPort(master); err == nil {
