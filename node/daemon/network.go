@@ -47,7 +47,7 @@ func (d *daemon) buildNetwork(context.Context) error {
 		Plan:    func() workload.ClusterNetwork { return d.network.State().Network },
 		Refresh: func() { d.network.Refresh() },
 		Renew:   func() { d.network.Renew() },
-		Reset:   func(node string) { d.network.Reset(node) },
+		Reset:   func(node string, silent bool) { d.network.Reset(node, silent) },
 		Warn:    func(message, hint string) { d.agent.Warn(paths.AlertTunnel, message, hint) },
 		Logger:  d.opts.Logger,
 	})

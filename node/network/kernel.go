@@ -170,14 +170,14 @@ func (k *kernel) renew() {
 	k.others = nil
 }
 
-// reset starts new sessions with the given nodes.
+// reset starts new sessions with the given nodes. The map's values report whether they are silent.
 func (k *kernel) reset(s rules.State, nodes map[string]bool) {
 	if k.tunnel == nil || len(nodes) == 0 {
 		return
 	}
 	for _, n := range s.Network.Nodes {
-		if nodes[n.ID] && len(n.Key) == wgtypes.KeyLen {
-			if err := k.tunnel.Reset(wgtypes.Key(n.Key)); err != nil {
+		if silent, listed := nodes[n.ID]; listed && len(n.Key) == wgtypes.KeyLen {
+			if err := k.tunnel.Reset(wgtypes.Key(n.Key), silent); err != nil {
 				k.opts.Logger.Warn("cannot reset the tunnel to a node", "node", n.ID, "error", err)
 				k.others = nil // makes connect reconfigure all peers
 			}

@@ -66,7 +66,8 @@ type Network struct {
 	reload  bool // another program has changed the firewall
 	renew   bool // other nodes may have lost their tunnels to this node
 
-	reset map[string]bool // IDs of the nodes whose sessions must be reset
+	// reset maps the IDs of the nodes whose sessions must be reset to whether they are silent.
+	reset map[string]bool
 }
 
 // New returns a Network. Call Run to start it.
@@ -196,8 +197,9 @@ func (n *Network) Refresh() { n.change(func() {}) }
 // Renew reopens the tunnels to all other nodes, which may have lost them and cannot reach this node to reopen them.
 func (n *Network) Renew() { n.change(func() { n.renew = true }) }
 
-// Reset discards the tunnel's session state for a node and starts a new session.
-func (n *Network) Reset(node string) { n.change(func() { n.reset[node] = true }) }
+// Reset discards the tunnel's session state for a node and starts a new session. For a silent node, it also discards
+// the address that the tunnel has learned.
+func (n *Network) Reset(node string, silent bool) { n.change(func() { n.reset[node] = silent }) }
 
 // Contains reports whether an address belongs to the cluster network.
 func (n *Network) Contains(a netip.Addr) bool {

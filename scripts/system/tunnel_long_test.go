@@ -4,9 +4,11 @@ package system
 
 import (
 	"errors"
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/scripts/lab"
 )
@@ -64,4 +66,34 @@ func TestMasterIsNotSoughtThroughTheTunnel(t *testing.T) {
 		t.Errorf("the sub's address is %s, want %s", got, sub.Address())
 	}
 	c.reaches(c.Boards(), "http://localhost:8000/")
+}
+
+// WireGuard sends to the address from which it last heard a peer. If both ends have learned an address that is gone,
+// no packet arrives that could correct it.
+func TestTunnelReturnsToTheNodesAddresses(t *testing.T) {
+	t.Parallel()
+	c, master, sub := startPair(t)
+	temporary := map[*lab.Board]string{master: "10.77.0.61", sub: "10.77.0.62"}
+	for b, address := range temporary {
+		b.Exec("ip", "addr", "add", address+"/24", "dev", "eth0")
+		b.Exec("nft", "add table ip roam; add chain ip roam out { type filter hook output priority -400; }; "+
+			"add rule ip roam out udp sport 7947 ip saddr set "+address)
+	}
+	c.shows(master, "network ls --links", temporary[sub]+":7947 .* 0 %")
+	c.shows(sub, "network ls --links", temporary[master]+":7947 .* 0 %")
+
+	for b, address := range temporary {
+		b.Exec("ip", "addr", "del", address+"/24", "dev", "eth0")
+	}
+	for b := range temporary {
+		b.Exec("nft", "delete table ip roam")
+	}
+	// The nodes check their tunnels every 30 seconds.
+	c.Eventually(2*time.Minute, "the master reaches the service on the sub", func() error {
+		if got := master.Do("curl", "-sS", "--max-time", "3", "http://localhost:8000/"); got.Code != 0 {
+			return fmt.Errorf("exit code %d: %s", got.Code, got.Err)
+		}
+		return nil
+	})
+	c.shows(master, "network ls --links", sub.Address()+":7947 .* 0 %")
 }

@@ -28,8 +28,8 @@ type Options struct {
 	// Refresh is called when the route to a node may have changed. Renew is called to reopen the tunnels to all other
 	// nodes.
 	Refresh, Renew func()
-	// Reset is called to start a new session with a node.
-	Reset func(node string)
+	// Reset is called to start a new session with a node. silent reports that the node did not answer in the old one.
+	Reset func(node string, silent bool)
 	// Warn raises the alert for tunnels that lose every packet, or resolves it if message is empty.
 	Warn   func(message, hint string)
 	Logger *slog.Logger

@@ -168,7 +168,7 @@ func (p *Paths) check(
 		}
 		if mustReset(answered[i], peers[wgtypes.Key(n.Key)].LastHandshakeTime, ended[n.ID]) {
 			p.opts.Logger.Debug("resetting the tunnel to a node", "node", n.ID, "answered", answered[i])
-			p.opts.Reset(n.ID)
+			p.opts.Reset(n.ID, !answered[i])
 		}
 	}
 	return failed

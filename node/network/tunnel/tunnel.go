@@ -149,7 +149,10 @@ func (t *Tunnel) Set(peers []Peer) error {
 
 // Reset removes a peer and adds it again, which drops its session and the timestamp of its last handshake. WireGuard
 // ignores older handshakes as replays, which locks out a node whose clock went back.
-func (t *Tunnel) Reset(key wgtypes.Key) error {
+//
+// A silent peer returns to its configured address, if it has one. WireGuard sends to the address from which it last
+// heard a peer, so two nodes that have both learned an address that is gone would never hear each other again.
+func (t *Tunnel) Reset(key wgtypes.Key, silent bool) error {
 	device, err := t.client.Device(t.name)
 	if err != nil {
 		return fmt.Errorf("cannot read the peers of %s: %w", t.name, err)
@@ -158,7 +161,10 @@ func (t *Tunnel) Reset(key wgtypes.Key) error {
 	if at < 0 {
 		return nil
 	}
-	p := device.Peers[at] // keep the learned endpoint, the only one known for a peer behind NAT
+	p := device.Peers[at]
+	if configured := t.endpoints[key]; silent && configured.IsValid() { // a peer behind NAT has only the learned one
+		p.Endpoint = net.UDPAddrFromAddrPort(configured)
+	}
 	if err := t.client.ConfigureDevice(t.name, wgtypes.Config{Peers: []wgtypes.PeerConfig{
 		{PublicKey: key, Remove: true},
 		{
