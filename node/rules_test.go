@@ -57,7 +57,7 @@ var owners = []struct {
 	{"go.podman.io/", []string{"podman"}},
 	{"github.com/coder/websocket", []string{"node/api/rest"}},
 	{"github.com/urfave/", []string{"node/cli"}},
-	{"google.golang.org/grpc", []string{"node/api/rpc", "node/api/client", "node/api/piccolov1", "store", "scripts/bench"}}, // simulated subs
+	{"google.golang.org/grpc", []string{"node/api/rpc", "node/api/client", "node/api/piccolov1", "node/api/internal/codec", "store", "scripts/bench"}}, // simulated subs
 	{"github.com/google/go-containerregistry", []string{"node/feature/images", "scripts/chaos/life"}},
 	{"github.com/BurntSushi/toml", []string{"node/feature/images"}},
 	{"github.com/expr-lang/expr", []string{"node/workload/rule"}},

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/internal/codec"
 	"piccolo.io/piccolo/node/api/piccolov1"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
@@ -85,7 +86,7 @@ func DialAgent(ctx context.Context, address string, config *tls.Config) (*Agent,
 			Timeout:             math.MaxInt64,
 			PermitWithoutStream: true,
 		}),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(16<<20), grpc.ForceCodecV2(piccolov1.NewCodec())),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(16<<20), grpc.ForceCodecV2(codec.New())),
 	)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("connect to %s: %w", address, err), conn.Close())

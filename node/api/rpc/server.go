@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/internal/codec"
 	"piccolo.io/piccolo/node/api/piccolov1"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/stream"
@@ -48,7 +49,7 @@ func New(s *api.Service, identify Identify, logger *slog.Logger) http.Handler {
 	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))
 	g := grpc.NewServer(
 		grpc.MaxRecvMsgSize(MaxMessage),
-		grpc.ForceServerCodecV2(piccolov1.NewCodec()),
+		grpc.ForceServerCodecV2(codec.New()),
 		grpc.UnaryInterceptor(func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (resp any, err error) {
 			defer recovered(logger, info.FullMethod, &err)
 			resp, err = handle(ctx, req)

@@ -1,4 +1,4 @@
-package piccolov1
+package codec
 
 import (
 	"fmt"
@@ -8,21 +8,21 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// NewCodec returns a protobuf codec whose buffers fit the pieces of a stream. The pool of gRPC's own codec has no size
-// between 32 KiB and 1 MiB, so each full piece would occupy and clear 1 MiB. Both codecs produce the same bytes.
-func NewCodec() encoding.CodecV2 {
-	return codec{
+// New returns a protobuf codec whose buffers fit the pieces of a stream. A full piece is a few bytes larger than
+// 32 KiB, and the pool of gRPC's own codec has no size between that and 1 MiB. Both codecs produce the same bytes.
+func New() encoding.CodecV2 {
+	return pooled{
 		pool: mem.NewTieredBufferPool(256, 4<<10, 16<<10, 32<<10, 64<<10, 128<<10, 256<<10, 512<<10, 1<<20),
 	}
 }
 
-type codec struct {
+type pooled struct {
 	pool mem.BufferPool
 }
 
-func (codec) Name() string { return "proto" }
+func (pooled) Name() string { return "proto" }
 
-func (c codec) Marshal(v any) (mem.BufferSlice, error) {
+func (c pooled) Marshal(v any) (mem.BufferSlice, error) {
 	message, ok := v.(proto.Message)
 	if !ok {
 		return nil, fmt.Errorf("encode %T: not a protobuf message", v)
@@ -43,7 +43,7 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.NewBuffer(buffer, c.pool)}, nil
 }
 
-func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
+func (c pooled) Unmarshal(data mem.BufferSlice, v any) error {
 	message, ok := v.(proto.Message)
 	if !ok {
 		return fmt.Errorf("decode %T: not a protobuf message", v)

@@ -1,4 +1,4 @@
-package piccolov1_test
+package codec_test
 
 import (
 	"bytes"
@@ -9,6 +9,7 @@ import (
 	grpcproto "google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
 
+	"piccolo.io/piccolo/node/api/internal/codec"
 	"piccolo.io/piccolo/node/api/piccolov1"
 	"piccolo.io/piccolo/node/workload/streamproto"
 )
@@ -16,7 +17,7 @@ import (
 func TestAFullPieceTakesASmallBuffer(t *testing.T) {
 	piece := streamproto.Piece{Kind: streamproto.PieceStdout, Data: make([]byte, streamproto.MaxPiece)}
 
-	encoded, err := piccolov1.NewCodec().Marshal(piccolov1.FromPiece(piece))
+	encoded, err := codec.New().Marshal(piccolov1.FromPiece(piece))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +31,7 @@ func TestAFullPieceTakesASmallBuffer(t *testing.T) {
 
 // Earlier releases and other clients use gRPC's own codec.
 func TestCodecAgreesWithGRPC(t *testing.T) {
-	ours, theirs := piccolov1.NewCodec(), encoding.GetCodecV2(grpcproto.Name)
+	ours, theirs := codec.New(), encoding.GetCodecV2(grpcproto.Name)
 	if ours.Name() != theirs.Name() {
 		t.Errorf("name = %q, want %q", ours.Name(), theirs.Name())
 	}
