@@ -203,7 +203,11 @@ func (c *cluster) work(asks *lab.Board, says string, on ...*lab.Board) {
 	c.t.Helper()
 	lines := func() map[string]string {
 		out := map[string]string{}
-		for line := range strings.Lines(asks.Do("piccolo", "logs", "--tail", "1", "stream/worker").Out) {
+		logs := asks.Do("piccolo", "logs", "--tail", "1", "stream/worker")
+		if logs.Err != "" {
+			c.t.Logf("piccolo logs on %s reported, at a load of %.0f: %s", asks.Name, lab.LoadAverage()[0], logs.Err)
+		}
+		for line := range strings.Lines(logs.Out) {
 			who, text, _ := strings.Cut(line, "|")
 			out[strings.TrimPrefix(strings.TrimSpace(who), "worker@")] = text
 		}
