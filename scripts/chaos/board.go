@@ -2,6 +2,7 @@ package main
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"piccolo.io/piccolo/scripts/lab"
@@ -20,6 +21,10 @@ type board struct {
 	// fault keeps it from being so.
 	starting sync.Mutex
 	held     bool
+
+	// filled and freed count how often the disk was filled and freed. recovered is the value that freed had when the
+	// latest live read began. A master may be running without its store only while filled is greater than recovered.
+	filled, freed, recovered atomic.Int64
 }
 
 // hold keeps the daemon from being started, until the end of a fault.

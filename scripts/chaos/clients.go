@@ -136,20 +136,40 @@ func kindOf(err error) api.Kind {
 	return ""
 }
 
-func (w *apiLoad) read(ctx context.Context, id int, b, on *board, label, key string) {
+// doRead is like do for a read, whose function returns the answer's AsOf. A master that starts on a full disk runs
+// without its store and marks its answers as cached. Only then does the mark excuse an old value.
+func (w *apiLoad) doRead(id int, key string, b *board, read func(*client.HTTP, *op) (*time.Time, error)) {
 	w.do(op{Client: id, Key: key, Kind: opRead}, b, func(conn *client.HTTP, o *op) error {
+		freed, recovered := b.freed.Load(), b.recovered.Load()
+		asOf, err := read(conn, o)
+		if err != nil {
+			return err
+		}
+		if asOf == nil {
+			b.recovered.Store(freed)
+			return nil
+		}
+		o.Cached = b.filled.Load() > recovered
+		return nil
+	})
+}
+
+func (w *apiLoad) read(ctx context.Context, id int, b, on *board, label, key string) {
+	w.doRead(id, key, b, func(conn *client.HTTP, o *op) (*time.Time, error) {
 		n, err := conn.Node(ctx, on.Name)
 		o.Value = n.Value.Labels[label]
-		return err
+		return n.AsOf, err
 	})
 }
 
 func (w *apiLoad) readTopology(ctx context.Context, id int, b *board) {
-	w.do(op{Client: id, Key: swapKey, Kind: opRead}, b, func(conn *client.HTTP, o *op) error {
+	w.doRead(id, swapKey, b, func(conn *client.HTTP, o *op) (*time.Time, error) {
 		t, err := conn.Topology(ctx)
 		o.Value, o.Rev = t.Value.Name, t.Value.Revision
-		w.remember(b, t.Value, err)
-		return err
+		if t.AsOf == nil { // a cached topology has no revision to swap at
+			w.remember(b, t.Value, err)
+		}
+		return t.AsOf, err
 	})
 }
 

@@ -156,7 +156,12 @@ func clockStep(_ context.Context, h hit) (func(context.Context) error, error) {
 }
 
 func diskFull(ctx context.Context, h hit) (func(context.Context) error, error) {
-	return func(ctx context.Context) error { return h.c.lab.Do(ctx, "disk-full", h.on.Name, "--undo") }, h.c.lab.Do(ctx, "disk-full", h.on.Name)
+	free := func(ctx context.Context) error {
+		defer h.on.freed.Add(1)
+		return h.c.lab.Do(ctx, "disk-full", h.on.Name, "--undo")
+	}
+	h.on.filled.Add(1)
+	return free, h.c.lab.Do(ctx, "disk-full", h.on.Name)
 }
 
 func unplug(ctx context.Context, h hit) (func(context.Context) error, error) {

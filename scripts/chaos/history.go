@@ -40,6 +40,8 @@ type op struct {
 	Err    string        `json:"error,omitempty"`
 	Call   time.Duration `json:"call"`
 	Return time.Duration `json:"return"`
+	// Cached marks a read from a master without its store. It may return any value that the key has had.
+	Cached bool `json:"cached,omitempty"`
 }
 
 func (o op) String() string {
@@ -49,6 +51,9 @@ func (o op) String() string {
 	}
 	if o.Rev != 0 {
 		text += fmt.Sprintf(" (%d)", o.Rev)
+	}
+	if o.Cached {
+		text += ", cached"
 	}
 	if o.Out != outOK {
 		text += ": " + o.Out
@@ -163,6 +168,9 @@ func check(ops []op, limit time.Duration) []verdict {
 	for _, key := range keys {
 		var calls []porcupine.Operation
 		for _, o := range settle(byKey[key]) {
+			if o.Cached {
+				o.Call = 0
+			}
 			calls = append(calls, porcupine.Operation{ClientId: o.Client, Input: o, Output: o.Out, Call: int64(o.Call), Return: min(int64(o.Return), math.MaxInt64)})
 		}
 		result, info := porcupine.CheckOperationsVerbose(registers(), calls, limit)
@@ -174,8 +182,12 @@ func check(ops []op, limit time.Duration) []verdict {
 // summary counts calls by kind and outcome.
 func summary(ops []op) string {
 	counts := map[string]int{}
+	cached := 0
 	for _, o := range ops {
 		counts[o.Kind+" "+o.Out]++
+		if o.Cached {
+			cached++
+		}
 	}
 	var parts []string
 	for _, kind := range []string{opRead, opWrite, opSwap} {
@@ -184,6 +196,9 @@ func summary(ops []op) string {
 				parts = append(parts, fmt.Sprintf("%d %s %s", n, kind, out))
 			}
 		}
+	}
+	if cached > 0 {
+		parts = append(parts, fmt.Sprintf("%d of the reads cached on a master with a full disk", cached))
 	}
 	return strings.Join(parts, ", ")
 }

@@ -49,6 +49,12 @@ func TestFullDiskLosesNothing(t *testing.T) {
 		}
 		return err
 	})
+	if n, err := c.api(third).Node(t.Context(), first.Name); err != nil || n.AsOf == nil {
+		t.Errorf("a master without its store did not mark a node as cached: as of %v, error %v", n.AsOf, err)
+	}
+	if top, err := c.api(third).Topology(t.Context()); err != nil || top.AsOf == nil {
+		t.Errorf("a master without its store did not mark the topology as cached: as of %v, error %v", top.AsOf, err)
+	}
 	c.seen(first, third, isFull)
 	c.write(second, first, "without-the-third")
 	third.FreeDisk()
