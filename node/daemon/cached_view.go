@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -152,13 +153,13 @@ func (h *cachedView) Instances(app string) []workload.InstanceStatus {
 }
 
 func (h *cachedView) Topology() topology.ClusterTopology {
+	v := h.agent.View()
 	t := topology.ClusterTopology{
 		ID:     h.m.ClusterID,
-		Name:   h.m.Cluster,
+		Name:   cmp.Or(v.ClusterName, h.m.Cluster),
 		Type:   topology.TypeBasic,
 		Config: topology.DefaultConfig(),
 	}
-	v := h.agent.View()
 	if v.Config.Validate() == nil { // views from older masters have no config
 		t.Config = v.Config
 	}

@@ -113,8 +113,12 @@ func configuration(t *testing.T, c *nodetest.Cluster) {
 	topo, err := api1.Topology(bounded(t))
 	ok(t, err)
 	topo.Value.Config.HeartbeatInterval, topo.Value.Config.LogLevel = topology.Duration(5*time.Second), "error"
+	topo.Value.Name = "renamed"
 	_, err = api1.PutTopology(bounded(t), topo.Value)
 	ok(t, err)
+	await(t, c.Node(1), "a sub shows the cluster's new name", c.Node(1).API().Topology, func(top topology.ClusterTopology) bool {
+		return top.Name == "renamed"
+	})
 	await(t, c.Master(), "every node has applied its plan", api1.Nodes, func(all []topology.Node) bool {
 		behind := slices.ContainsFunc(all, func(n topology.Node) bool { return n.AppliedRevision != n.PlanRevision || n.ApplyError != "" })
 		return !behind && c.Node(1).Level.Level() == slog.LevelDebug && c.Node(2).Level.Level() == slog.LevelError
