@@ -135,6 +135,12 @@ func (p adapters) CheckConnection(ctx context.Context, connection, node string) 
 
 func (p adapters) Attached(node string) bool { return p.sessions.Attached(node) }
 
+func (p adapters) Reported(node string) bool { return p.sessions.Reported(node) }
+
+func (p adapters) ConfirmReported(ctx context.Context, node string) bool {
+	return p.sessions.ConfirmReported(ctx, node)
+}
+
 func (p adapters) Leased(node string) time.Time {
 	f, _ := p.stats.get(node)
 	return f.leased

@@ -233,7 +233,7 @@ func (m *Master) Report(ctx context.Context, connection string, r workload.Repor
 		return nil
 	}
 	s.Late(nil, 0)
-	err = m.keepReport(ctx, r)
+	err = m.keepReport(ctx, s, r)
 	if errors.Is(err, store.ErrDiskFull) {
 		s.Late(&r, cost)
 		wake.Up(s.Overdue)
@@ -316,7 +316,7 @@ func (m *Master) keepLate(ctx context.Context, s *sessions.Session) error {
 	if r == nil {
 		return nil
 	}
-	err := m.keepReport(ctx, *r)
+	err := m.keepReport(ctx, s, *r)
 	if errors.Is(err, store.ErrDiskFull) {
 		s.Late(r, cost)
 	}
@@ -324,7 +324,7 @@ func (m *Master) keepLate(ctx context.Context, s *sessions.Session) error {
 }
 
 // keepReport stores a report and makes the resulting state changes.
-func (m *Master) keepReport(ctx context.Context, r workload.Report) error {
+func (m *Master) keepReport(ctx context.Context, s *sessions.Session, r workload.Report) error {
 	n, err := m.member(ctx, r.Node)
 	if err != nil {
 		return err
@@ -342,6 +342,7 @@ func (m *Master) keepReport(ctx context.Context, r workload.Report) error {
 	if err != nil {
 		return fmt.Errorf("store report of node %s: %w", n.Name, err)
 	}
+	m.sessions.MarkReported(s)
 	if written {
 		m.stats.written.Add(1)
 		m.checkPlanConflict(ctx, r.Node)

@@ -22,7 +22,8 @@ func (m *Master) FollowPresence(ctx context.Context, master string, send func(wo
 }
 
 func (m *Master) presence(id string) workload.Presence {
-	p := workload.Presence{Node: id, Attached: m.sessions.Get(id) != nil}
+	s := m.sessions.Get(id)
+	p := workload.Presence{Node: id, Attached: s != nil, Unreported: s != nil && !s.Reported()}
 	if l, ok := m.stats.get(id); ok && !l.at.IsZero() && l.own {
 		p.Heard = true
 		p.HeardAgo = time.Since(l.came)
@@ -42,7 +43,7 @@ func (m *Master) TakePresence(master string, p workload.Presence) {
 	if _, ok := m.nodes.Get(p.Node); !ok {
 		return
 	}
-	before := m.sessions.Note(master, p.Node, p.Attached)
+	before := m.sessions.Note(master, p)
 	if p.Attached && !before {
 		m.returned(p.Node)
 	}

@@ -142,7 +142,7 @@ func (x *HistoryResponse) Reply() workload.HistoryReply {
 
 // FromPresence converts p to its wire form.
 func FromPresence(p workload.Presence) *Presence {
-	x := &Presence{NodeId: p.Node, Attached: p.Attached}
+	x := &Presence{NodeId: p.Node, Attached: p.Attached, Unreported: p.Unreported}
 	if p.Heard {
 		x.HeardAgo = durationpb.New(p.HeardAgo)
 		x.Heartbeat = FromHeartbeat(p.Heartbeat)
@@ -152,7 +152,7 @@ func FromPresence(p workload.Presence) *Presence {
 
 // ToPresence converts x from its wire form.
 func (x *Presence) ToPresence() workload.Presence {
-	p := workload.Presence{Node: x.GetNodeId(), Attached: x.GetAttached()}
+	p := workload.Presence{Node: x.GetNodeId(), Attached: x.GetAttached(), Unreported: x.GetUnreported()}
 	if x.GetHeardAgo() != nil {
 		p.Heard = true
 		p.HeardAgo = x.GetHeardAgo().AsDuration()

@@ -154,6 +154,7 @@ type Presence struct {
 	Attached      bool                   `protobuf:"varint,2,opt,name=attached,proto3" json:"attached,omitempty"`
 	HeardAgo      *durationpb.Duration   `protobuf:"bytes,3,opt,name=heard_ago,json=heardAgo,proto3" json:"heard_ago,omitempty"` // absent if this master has received no heartbeat
 	Heartbeat     *HeartbeatRequest      `protobuf:"bytes,4,opt,name=heartbeat,proto3" json:"heartbeat,omitempty"`
+	Unreported    bool                   `protobuf:"varint,5,opt,name=unreported,proto3" json:"unreported,omitempty"` // the first report of the session is not stored yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -214,6 +215,13 @@ func (x *Presence) GetHeartbeat() *HeartbeatRequest {
 		return x.Heartbeat
 	}
 	return nil
+}
+
+func (x *Presence) GetUnreported() bool {
+	if x != nil {
+		return x.Unreported
+	}
+	return false
 }
 
 type Inquiry struct {
@@ -465,12 +473,15 @@ const file_node_api_piccolov1_master_proto_rawDesc = "" +
 	"\adamaged\x18\x04 \x01(\bR\adamaged\x12.\n" +
 	"\x04wall\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x04wall\x12\x14\n" +
 	"\x05sound\x18\x06 \x01(\bR\x05sound\"\x17\n" +
-	"\x15FollowPresenceRequest\"\xb3\x01\n" +
+	"\x15FollowPresenceRequest\"\xd3\x01\n" +
 	"\bPresence\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1a\n" +
 	"\battached\x18\x02 \x01(\bR\battached\x126\n" +
 	"\theard_ago\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\bheardAgo\x12:\n" +
-	"\theartbeat\x18\x04 \x01(\v2\x1c.piccolo.v1.HeartbeatRequestR\theartbeat\"8\n" +
+	"\theartbeat\x18\x04 \x01(\v2\x1c.piccolo.v1.HeartbeatRequestR\theartbeat\x12\x1e\n" +
+	"\n" +
+	"unreported\x18\x05 \x01(\bR\n" +
+	"unreported\"8\n" +
 	"\aInquiry\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x14\n" +
 	"\x05stats\x18\x02 \x01(\bR\x05stats\"\x15\n" +

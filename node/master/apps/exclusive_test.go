@@ -60,7 +60,7 @@ func (p exclusivePair) silence() {
 
 // aged is a scheduler that has known for an hour what is so now.
 func (p exclusivePair) aged() *scheduler {
-	s := newScheduler()
+	s := newScheduler(p.Manager)
 	s.observe(p.Manager)
 	for _, since := range []map[string]time.Time{s.lost, s.unleased} {
 		for id := range since {

@@ -35,6 +35,8 @@ type cluster struct {
 	term   chan store.Term
 	// damaged: the cluster's configuration cannot be read.
 	damaged atomic.Bool
+	// unreported means that no node has reported in its session.
+	unreported atomic.Bool
 	// changes counts the calls of Options.OnApps.
 	changes atomic.Int32
 
@@ -111,7 +113,7 @@ func (c *cluster) leading() *leaderTerm {
 	select {
 	case term := <-c.term:
 		c.term <- term
-		return &leaderTerm{m: c.Manager, term: term, scheduler: newScheduler()}
+		return &leaderTerm{m: c.Manager, term: term, scheduler: newScheduler(c.Manager)}
 	case <-time.After(runtest.Patience):
 		c.t.Fatalf("no leader after %s", runtest.Patience)
 		return nil
@@ -220,6 +222,10 @@ func (c *cluster) Attached(node string) bool {
 	defer c.mu.Unlock()
 	return c.attached[node]
 }
+
+func (c *cluster) Reported(string) bool { return !c.unreported.Load() }
+
+func (c *cluster) ConfirmReported(_ context.Context, node string) bool { return c.Reported(node) }
 
 func (c *cluster) Leased(node string) time.Time {
 	c.mu.Lock()

@@ -29,6 +29,10 @@ type Sessions interface {
 	CheckConnection(ctx context.Context, connection, node string) error
 	// Attached reports whether a node has a session with any master.
 	Attached(node string) bool
+	// Reported reports whether a node has a session, and the first report of each of its sessions is stored.
+	Reported(node string) bool
+	// ConfirmReported reports whether a node responds to a ping over a session whose first report is stored.
+	ConfirmReported(ctx context.Context, node string) bool
 	// Leased returns when this master last knew the node to hold a lease, or the zero time. LeaseTTL returns the
 	// duration of a lease.
 	Leased(node string) time.Time

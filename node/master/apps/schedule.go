@@ -35,21 +35,17 @@ type scheduler struct {
 	began time.Time
 	// lost and unleased hold the time, by the leader's clock, since which each node has been lost or without a lease.
 	lost, unleased map[string]time.Time
-	// back holds the time at which each lost node returned. Entries expire after returnTime.
-	back     map[string]time.Time
-	stopped  *stoppedNodes
-	progress placement.Progress
+	returning      returningNodes
+	stopped        *stoppedNodes
+	progress       placement.Progress
 	// stored holds the digests of the stored plans, by node ID.
 	stored map[string]storedPlan
 }
 
-// returnTime is the time a returning node gets to report after it attaches.
-const returnTime = 5 * time.Second
-
-func newScheduler() *scheduler {
+func newScheduler(m *Manager) *scheduler {
 	return &scheduler{
-		began: time.Now(), lost: map[string]time.Time{}, unleased: map[string]time.Time{}, back: map[string]time.Time{},
-		stopped: newStoppedNodes(), stored: map[string]storedPlan{},
+		began: time.Now(), lost: map[string]time.Time{}, unleased: map[string]time.Time{},
+		returning: newReturningNodes(m), stopped: newStoppedNodes(), stored: map[string]storedPlan{},
 	}
 }
 
@@ -69,7 +65,7 @@ func StopTime(instances []workload.Instance) time.Duration {
 	return exclusiveMargin + grace
 }
 
-// observe records which nodes are lost and which hold no lease.
+// observe records which nodes are lost, which have returned and which hold no lease.
 func (s *scheduler) observe(m *Manager) {
 	note := func(since map[string]time.Time, id string, is bool) {
 		_, known := since[id]
@@ -82,13 +78,10 @@ func (s *scheduler) observe(m *Manager) {
 	for _, n := range m.opts.Nodes.All() {
 		leased := m.opts.Leases.Has(n.Key)
 		_, wasLost := s.lost[n.Key]
-		if _, back := s.back[n.Key]; !n.Value.Lost() && (wasLost || back && !m.opts.Sessions.Attached(n.Key)) {
-			s.back[n.Key] = time.Now()
-		}
+		s.returning.observe(n.Value, wasLost)
 		note(s.lost, n.Key, n.Value.Lost())
 		note(s.unleased, n.Key, !leased && !m.opts.Sessions.Attached(n.Key))
 	}
-	maps.DeleteFunc(s.back, func(_ string, at time.Time) bool { return time.Since(at) >= returnTime })
 	for _, since := range []map[string]time.Time{s.lost, s.unleased} {
 		maps.DeleteFunc(since, func(id string, _ time.Time) bool { return !m.opts.Nodes.Has(id) })
 	}
@@ -188,8 +181,8 @@ func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 					b.Answering[i.ID] = true
 				}
 			}
-			if at, ok := s.back[n.ID]; ok {
-				b.Returning = max(0, returnTime-time.Since(at))
+			if !b.Lost {
+				b.Returning = s.returning.left(n.ID)
 			}
 			b.Released, _ = s.released(m, n, b.Assigned)
 		}
@@ -234,6 +227,9 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 		return 0, ErrNoCluster
 	}
 	s.observe(m)
+	if err := s.returning.settle(ctx, m); err != nil {
+		return 0, err
+	}
 	seen := m.left.Seen()
 	pathsSeen := m.paths.Seen()
 	fences := m.Hooks.fences()
@@ -370,7 +366,7 @@ func (o *leaderTerm) scheduleFence() store.Op { return o.term.Fence().ForRemoval
 
 // Lead runs the leader-only loops, such as planning and image pruning, until ctx is done or the term ends.
 func (m *Manager) Lead(ctx context.Context, term store.Term) error {
-	o := &leaderTerm{m: m, term: term, scheduler: newScheduler()}
+	o := &leaderTerm{m: m, term: term, scheduler: newScheduler(m)}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return o.plan(ctx) })
 	g.Go(func() error { return o.probeStopped(ctx) })

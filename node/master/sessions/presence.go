@@ -3,6 +3,7 @@ package sessions
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 
 	"piccolo.io/piccolo/node/master/loop"
@@ -25,7 +26,7 @@ type presenceTable struct {
 	mu sync.Mutex
 	// followers holds the changed nodes to report to each subscribed master.
 	followers map[*loop.Marks]bool
-	// away holds the attached nodes that each other master has reported.
+	// away holds the nodes attached to each other master, and whether the session's first report is stored.
 	away map[string]map[string]bool
 }
 
@@ -34,11 +35,24 @@ func (p *presenceTable) where(id string) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for master, nodes := range p.away {
-		if nodes[id] {
+		if _, attached := nodes[id]; attached {
 			return master
 		}
 	}
 	return ""
+}
+
+// reportedAt returns the other masters that have stored a report of their session with a node.
+func (p *presenceTable) reportedAt(id string) []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var masters []string
+	for master, nodes := range p.away {
+		if nodes[id] {
+			masters = append(masters, master)
+		}
+	}
+	return masters
 }
 
 // Changed notifies the other masters that a node's session has changed.
@@ -78,8 +92,8 @@ func (s *Sessions) Follow(ctx context.Context, send func(id string) error) error
 	}
 }
 
-// Note records whether a node is attached to another master and returns the previous value.
-func (s *Sessions) Note(master, id string, attached bool) (before bool) {
+// Note records a node's presence at another master, and returns whether it was attached there before.
+func (s *Sessions) Note(master string, now workload.Presence) (before bool) {
 	p := s.presences
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -88,12 +102,16 @@ func (s *Sessions) Note(master, id string, attached bool) (before bool) {
 		nodes = map[string]bool{}
 		p.away[master] = nodes
 	}
-	before = nodes[id]
-	if attached {
-		nodes[id] = true
-	} else if before {
-		delete(nodes, id)
-		s.detached()
+	reported, before := nodes[now.Node]
+	switch {
+	case now.Attached:
+		nodes[now.Node] = !now.Unreported
+		if !reported && !now.Unreported {
+			s.replan()
+		}
+	case before:
+		delete(nodes, now.Node)
+		s.replan()
 	}
 	return before
 }
@@ -106,7 +124,7 @@ func (s *Sessions) ForgetPresence(master string) map[string]bool {
 	nodes := p.away[master]
 	delete(p.away, master)
 	if len(nodes) > 0 {
-		s.detached()
+		s.replan()
 	}
 	return nodes
 }
@@ -119,12 +137,60 @@ func (s *Sessions) Attached(id string) bool {
 	return s.Get(id) != nil || s.presences.where(id) != ""
 }
 
+// MarkReported records that a report of the session is stored.
+func (s *Sessions) MarkReported(n *Session) {
+	if n.reported.Swap(true) {
+		return
+	}
+	s.Changed(n.Hello.Node)
+	s.replan()
+}
+
+// Reported reports whether a report of the session is stored.
+func (n *Session) Reported() bool { return n.reported.Load() }
+
+// Reported reports whether a node has a session with any master, and a report of each of its sessions is stored. After
+// a power cut, one master may still have the old session while another has the new one.
+func (s *Sessions) Reported(id string) bool {
+	local := s.Get(id)
+	if local != nil && !local.Reported() {
+		return false
+	}
+	found := local != nil
+	s.presences.mu.Lock()
+	defer s.presences.mu.Unlock()
+	for _, nodes := range s.presences.away {
+		reported, attached := nodes[id]
+		if attached && !reported {
+			return false
+		}
+		found = found || attached
+	}
+	return found
+}
+
 // Answers reports whether a node responds within pingTimeout to a ping over its session with any master.
 func (s *Sessions) Answers(ctx context.Context, id string) bool {
 	if s.Get(id) != nil {
 		return s.Ping(ctx, id)
 	}
-	master := s.presences.where(id)
+	return s.answersAt(ctx, s.presences.where(id), id)
+}
+
+// ConfirmReported reports whether a node responds to a ping over a session whose first report is stored. The ping rules
+// out a session from before a power cut, which can stay open for minutes.
+func (s *Sessions) ConfirmReported(ctx context.Context, id string) bool {
+	// Each session is checked again after the ping, because a new one may have replaced it meanwhile.
+	if n := s.Get(id); n != nil && n.Reported() && s.Ping(ctx, id) && s.Get(id) == n {
+		return true
+	}
+	return slices.ContainsFunc(s.presences.reportedAt(id), func(master string) bool {
+		return s.answersAt(ctx, master, id) && slices.Contains(s.presences.reportedAt(id), master)
+	})
+}
+
+// answersAt is like Answers, for a node's session with another master.
+func (s *Sessions) answersAt(ctx context.Context, master, id string) bool {
 	if master == "" || s.peers == nil {
 		return false
 	}

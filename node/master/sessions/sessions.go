@@ -26,7 +26,7 @@ var ErrReplaced = errors.New("replaced by a newer session of the same node")
 type Sessions struct {
 	peers       Peers
 	pingTimeout func(node string) time.Duration
-	detached    func()
+	replan      func()
 	counter     atomic.Uint64
 	streams     *streams
 	presences   *presenceTable
@@ -36,14 +36,14 @@ type Sessions struct {
 }
 
 // New returns an empty set of sessions. peers is nil if there are no other masters. pingTimeout returns the ping
-// timeout for a node, which depends on its link. detached is called when a session with any master has ended. It must
-// not block or call a method of Sessions.
-func New(peers Peers, pingTimeout func(node string) time.Duration, detached func()) *Sessions {
+// timeout for a node, which depends on its link. replan is called when a session with any master has ended, or its
+// first report is stored. It must not block or call a method of Sessions.
+func New(peers Peers, pingTimeout func(node string) time.Duration, replan func()) *Sessions {
 	presences := &presenceTable{followers: map[*loop.Marks]bool{}, away: map[string]map[string]bool{}}
 	return &Sessions{
 		peers:       peers,
 		pingTimeout: pingTimeout,
-		detached:    detached,
+		replan:      replan,
 		streams:     newStreams(),
 		presences:   presences,
 		open:        map[string]*Session{},
@@ -63,6 +63,7 @@ type Session struct {
 	Reporting, Overdue chan struct{}
 	news               News
 	wake               chan struct{}
+	reported           atomic.Bool
 
 	mu sync.Mutex
 	// report is a report deferred by the node's rate limit, and cost is its charge against that limit.
@@ -135,7 +136,7 @@ func (s *Sessions) Remove(n *Session) bool {
 		return false
 	}
 	delete(s.open, n.Hello.Node)
-	s.detached()
+	s.replan()
 	return true
 }
 

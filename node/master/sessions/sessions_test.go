@@ -1,6 +1,7 @@
 package sessions
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -77,18 +78,79 @@ func TestEndOfASessionWithAnyMasterIsReportedOnce(t *testing.T) {
 	local := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)
 	endings := map[string]func(*Sessions){
 		"this master's session ends":    func(all *Sessions) { all.Remove(local) },
-		"another master's session ends": func(all *Sessions) { all.Note("m-2", "n-2", false) },
+		"another master's session ends": func(all *Sessions) { all.Note("m-2", workload.Presence{Node: "n-2"}) },
 		"the other master is lost":      func(all *Sessions) { all.ForgetPresence("m-2") },
 	}
 	for name, end := range endings {
 		calls := 0
 		all := New(nil, nil, func() { calls++ })
 		all.Put(local)
-		all.Note("m-2", "n-2", true)
+		all.Note("m-2", workload.Presence{Node: "n-2", Attached: true, Unreported: true})
 		end(all)
 		end(all)
 		if calls != 1 {
-			t.Errorf("%s: detached was called %d times, want 1", name, calls)
+			t.Errorf("%s: replan was called %d times, want 1", name, calls)
 		}
 	}
+}
+
+func TestNodeHasReportedOnlyIfAllItsSessionsHave(t *testing.T) {
+	calls := 0
+	all := New(nil, nil, func() { calls++ })
+	old := NewSession(workload.Hello{Node: "n-1"}, "old", func(error) {}, nil)
+	elsewhere := func(unreported bool) func() {
+		return func() { all.Note("m-2", workload.Presence{Node: "n-1", Attached: true, Unreported: unreported}) }
+	}
+	for _, step := range []struct {
+		name     string
+		do       func()
+		reported bool
+		calls    int
+	}{
+		{"no session", func() {}, false, 0},
+		{"attached here", func() { all.Put(old) }, false, 0},
+		{"reported here", func() { all.MarkReported(old) }, true, 1},
+		{"reported here again", func() { all.MarkReported(old) }, true, 1},
+		{"also attached elsewhere", elsewhere(true), false, 1},
+		{"reported elsewhere", elsewhere(false), true, 2},
+		{"a heartbeat elsewhere", elsewhere(false), true, 2},
+		{"attached here again", func() { all.Put(NewSession(old.Hello, "new", func(error) {}, nil)) }, false, 2},
+	} {
+		step.do()
+		if got := all.Reported("n-1"); got != step.reported || calls != step.calls {
+			t.Errorf("%s: reported is %t after %d calls of replan, want %t after %d", step.name, got, calls, step.reported, step.calls)
+		}
+	}
+}
+
+// livePeers are other masters, of which only those in reach get an answer from the node.
+type livePeers struct {
+	Peers
+	reach map[string]bool
+}
+
+func (p livePeers) Inquire(_ context.Context, master string, _ workload.Inquiry) (*workload.StatsAnswer, error) {
+	if !p.reach[master] {
+		return nil, ErrNotAttached
+	}
+	return nil, nil
+}
+
+func TestSessionFromBeforeAPowerCutNeitherConfirmsNorBlocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		peers := livePeers{reach: map[string]bool{"m-3": true}}
+		all := New(peers, func(string) time.Duration { return time.Second }, func() {})
+		dead := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)
+		all.Put(dead)
+		all.MarkReported(dead)
+		all.Note("m-2", workload.Presence{Node: "n-1", Attached: true})
+		all.Note("m-3", workload.Presence{Node: "n-1", Attached: true, Unreported: true})
+		if all.ConfirmReported(t.Context(), "n-1") {
+			t.Error("confirmed, although the only session that answers has not reported")
+		}
+		all.Note("m-3", workload.Presence{Node: "n-1", Attached: true})
+		if !all.ConfirmReported(t.Context(), "n-1") {
+			t.Error("not confirmed, although a session that answers has reported")
+		}
+	})
 }

@@ -30,8 +30,8 @@ type Board struct {
 	Released bool
 	// Answering holds the IDs of instances that still respond on a lost node, because only its daemon was stopped.
 	Answering map[string]bool
-	// Returning is the time left for a node that has just come back to send a new report. Until then Statuses may be
-	// stale. It is 0 for other nodes.
+	// Returning is positive until a node that has come back has sent a new report, and says when to schedule
+	// again. Meanwhile Statuses may be stale. It is 0 for other nodes.
 	Returning time.Duration
 	// assumedLost means that the node is lost only in a forecast, so no reason may say that it is.
 	assumedLost bool
