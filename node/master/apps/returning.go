@@ -37,8 +37,8 @@ func (r returningNodes) observe(n topology.Node, wasLost bool) {
 	}
 }
 
-// settle removes the nodes whose stored report is current.
-func (r returningNodes) settle(ctx context.Context, m *Manager) error {
+// removeReported removes the nodes whose stored report is current.
+func (r returningNodes) removeReported(ctx context.Context, m *Manager) error {
 	for id, at := range r {
 		if !m.opts.Nodes.Has(id) {
 			delete(r, id)

@@ -21,7 +21,7 @@ func TestNodeIsReturningUntilItsReportIsCurrent(t *testing.T) {
 	} {
 		c.unreported.Store(test.unreported)
 		r := returningNodes{n.ID: time.Now().Add(-test.ago)}
-		runtest.OK(t, r.settle(t.Context(), c.Manager))
+		runtest.OK(t, r.removeReported(t.Context(), c.Manager))
 		if got := r.left(n.ID) > 0; got != test.want {
 			t.Errorf("%s: returning is %t, want %t", name, got, test.want)
 		}
@@ -34,12 +34,12 @@ func TestNewLeaderWaitsOnlyUntilANodeHasReported(t *testing.T) {
 	n := c.ready("a")
 	c.unreported.Store(true)
 	r := newReturningNodes(c.Manager)
-	runtest.OK(t, r.settle(t.Context(), c.Manager))
+	runtest.OK(t, r.removeReported(t.Context(), c.Manager))
 	if r.left(n.ID) == 0 {
 		t.Error("the new leader trusts the stored report of a node that has not reported in its session")
 	}
 	c.unreported.Store(false)
-	runtest.OK(t, r.settle(t.Context(), c.Manager))
+	runtest.OK(t, r.removeReported(t.Context(), c.Manager))
 	if left := r.left(n.ID); left != 0 {
 		t.Errorf("the node has reported, and is returning for another %v", left)
 	}

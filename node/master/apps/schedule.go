@@ -227,7 +227,7 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 		return 0, ErrNoCluster
 	}
 	s.observe(m)
-	if err := s.returning.settle(ctx, m); err != nil {
+	if err := s.returning.removeReported(ctx, m); err != nil {
 		return 0, err
 	}
 	seen := m.left.Seen()
