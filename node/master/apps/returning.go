@@ -8,12 +8,12 @@ import (
 )
 
 // returnTime is the minimum time that a returning node gets to report. Masters before format 5 announce only that a
-// node has attached, not whether it has reported.
+// node has attached, not whether it has reported. It also limits returnWait.
 const returnTime = 5 * time.Second
 
 // returningNodes holds the nodes whose stored report may date from before a power cut. Such a report shows containers
-// as healthy that no longer run, and would displace their replacements. The value is when the node returned, or zero if
-// this leader has not seen it lost.
+// as healthy that no longer run, and would displace their replacements. The value is when the node was last seen
+// lost or without a session, or zero if this leader has not seen it lost.
 type returningNodes map[string]time.Time
 
 // newReturningNodes returns the nodes that may have returned just before this master became the leader.
@@ -27,12 +27,13 @@ func newReturningNodes(m *Manager) returningNodes {
 	return r
 }
 
-// observe records a node's current state, given whether it was lost before.
-func (r returningNodes) observe(n topology.Node, wasLost bool) {
+// observe records a node's current state, given whether it was lost before and whether it has a session.
+func (r returningNodes) observe(n topology.Node, wasLost, attached bool) {
+	returned := !r[n.ID].IsZero()
 	switch {
 	case n.Lost():
 		delete(r, n.ID)
-	case wasLost:
+	case wasLost, returned && !attached:
 		r[n.ID] = time.Now()
 	}
 }

@@ -28,6 +28,28 @@ func TestNodeIsReturningUntilItsReportIsCurrent(t *testing.T) {
 	}
 }
 
+// A master before format 5 presents every session as reported, so only the time protects a node that attaches to it.
+func TestReturnTimeRestartsWhileANodeHasNoSession(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, false)
+	n := c.ready("a")
+	returned := time.Now().Add(-time.Hour)
+	r := returningNodes{n.ID: returned}
+	r.observe(n, false, true)
+	if !r[n.ID].Equal(returned) {
+		t.Errorf("the time of an attached node restarted at %v", r[n.ID])
+	}
+	r.observe(n, false, false)
+	if !r[n.ID].After(returned) {
+		t.Error("the time of a node without a session did not restart")
+	}
+	r = returningNodes{n.ID: time.Time{}}
+	r.observe(n, false, false)
+	if !r[n.ID].IsZero() {
+		t.Error("a new leader delays a node that it has not seen lost")
+	}
+}
+
 func TestNewLeaderWaitsOnlyUntilANodeHasReported(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, false)

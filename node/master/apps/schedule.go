@@ -77,10 +77,11 @@ func (s *scheduler) observe(m *Manager) {
 	}
 	for _, n := range m.opts.Nodes.All() {
 		leased := m.opts.Leases.Has(n.Key)
+		attached := m.opts.Sessions.Attached(n.Key)
 		_, wasLost := s.lost[n.Key]
-		s.returning.observe(n.Value, wasLost)
+		s.returning.observe(n.Value, wasLost, attached)
 		note(s.lost, n.Key, n.Value.Lost())
-		note(s.unleased, n.Key, !leased && !m.opts.Sessions.Attached(n.Key))
+		note(s.unleased, n.Key, !leased && !attached)
 	}
 	for _, since := range []map[string]time.Time{s.lost, s.unleased} {
 		maps.DeleteFunc(since, func(id string, _ time.Time) bool { return !m.opts.Nodes.Has(id) })
