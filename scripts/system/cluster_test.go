@@ -291,6 +291,23 @@ func (c *cluster) confirmed(b *lab.Board) error {
 	return err
 }
 
+// changePlan runs a command on the first board, and returns the revision of the plan that it causes for b. The command
+// can return before the leader has stored that plan.
+func (c *cluster) changePlan(b *lab.Board, words string) int64 {
+	c.t.Helper()
+	before := c.node(b).PlanRevision
+	c.piccolo(c.Board(1), ok(), words)
+	revision := before
+	c.Eventually(ready, b.Name+" has a new plan", func() error {
+		revision = c.node(b).PlanRevision
+		if revision == before {
+			return fmt.Errorf("its plan is still at revision %d", before)
+		}
+		return nil
+	})
+	return revision
+}
+
 // seen waits until one board knows another in a state.
 func (c *cluster) seen(from, of *lab.Board, want string) {
 	c.t.Helper()

@@ -83,7 +83,7 @@ func masterAway(c *cluster) {
 // rebootAlone starts a sub whose master is away: it works from its cache.
 func rebootAlone(c *cluster) {
 	master, sub := c.Board(1), c.Board(3)
-	c.piccolo(master, ok(), "node log-level board3 debug")
+	c.changePlan(sub, "node log-level board3 debug")
 	c.Eventually(soon, "board3 has confirmed its plan", func() error { return c.confirmed(sub) })
 	master.PowerCut()
 	sub.Reboot()

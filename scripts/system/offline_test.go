@@ -308,8 +308,7 @@ func (c *cluster) island() {
 	c.Cut(c.Board(1), c.Board(3))
 	c.offline(c.Board(3))
 	c.shows(c.Board(3), "status", `reached +board2 `) // who else does, reaches board1
-	c.piccolo(c.Board(1), ok(), "node label board3 note=bright")
-	newest := c.node(c.Board(3)).PlanRevision
+	newest := c.changePlan(c.Board(3), "node label board3 note=bright")
 	changed := time.Now()
 	for range 2 { // the first answer announces the plan, which the board then fetches
 		c.Eventually(ready, "board2 gives signs of life", func() error {
