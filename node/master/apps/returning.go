@@ -3,8 +3,6 @@ package apps
 import (
 	"context"
 	"time"
-
-	"piccolo.io/piccolo/topology"
 )
 
 // returnTime is the minimum time that a returning node gets to report. Masters before format 5 announce only that a
@@ -27,14 +25,14 @@ func newReturningNodes(m *Manager) returningNodes {
 	return r
 }
 
-// observe records a node's current state, given whether it was lost before and whether it has a session.
-func (r returningNodes) observe(n topology.Node, wasLost, attached bool) {
-	returned := !r[n.ID].IsZero()
+// observe records whether a node is lost, was lost before and has a session.
+func (r returningNodes) observe(id string, lost, wasLost, attached bool) {
+	returned := !r[id].IsZero()
 	switch {
-	case n.Lost():
-		delete(r, n.ID)
+	case lost:
+		delete(r, id)
 	case wasLost, returned && !attached:
-		r[n.ID] = time.Now()
+		r[id] = time.Now()
 	}
 }
 

@@ -35,16 +35,16 @@ func TestReturnTimeRestartsWhileANodeHasNoSession(t *testing.T) {
 	n := c.ready("a")
 	returned := time.Now().Add(-time.Hour)
 	r := returningNodes{n.ID: returned}
-	r.observe(n, false, true)
+	r.observe(n.ID, false, false, true)
 	if !r[n.ID].Equal(returned) {
 		t.Errorf("the time of an attached node restarted at %v", r[n.ID])
 	}
-	r.observe(n, false, false)
+	r.observe(n.ID, false, false, false)
 	if !r[n.ID].After(returned) {
 		t.Error("the time of a node without a session did not restart")
 	}
 	r = returningNodes{n.ID: time.Time{}}
-	r.observe(n, false, false)
+	r.observe(n.ID, false, false, false)
 	if !r[n.ID].IsZero() {
 		t.Error("a new leader delays a node that it has not seen lost")
 	}

@@ -78,9 +78,10 @@ func (s *scheduler) observe(m *Manager) {
 	for _, n := range m.opts.Nodes.All() {
 		leased := m.opts.Leases.Has(n.Key)
 		attached := m.opts.Sessions.Attached(n.Key)
+		lost := n.Value.Lost()
 		_, wasLost := s.lost[n.Key]
-		s.returning.observe(n.Value, wasLost, attached)
-		note(s.lost, n.Key, n.Value.Lost())
+		s.returning.observe(n.Key, lost, wasLost, attached)
+		note(s.lost, n.Key, lost)
 		note(s.unleased, n.Key, !leased && !attached)
 	}
 	for _, since := range []map[string]time.Time{s.lost, s.unleased} {
