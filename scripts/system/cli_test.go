@@ -221,22 +221,32 @@ func elsewhere(c *cluster) {
 
 // idle checks that an idle cluster writes nothing to its cards, despite the heartbeats. Some writes are legitimate: a
 // busy machine may raise or clear a warning, a restarted daemon's lease expires, events reach the store up to a minute
-// late, and subs save what they keep for others up to ten minutes after a change. After a write, idle therefore
-// measures the next half minute.
+// late, a new master takes a snapshot after a minute, and subs save what they keep for others up to ten minutes after
+// a change. After a write, idle therefore measures the next half minute.
 func idle(c *cluster) {
 	const window, tries = 30 * time.Second, 6
 	boards := c.Boards()[:3]
-	w := c.watch("node")
-	for range tries {
-		written, beat := c.storeWrites()+c.keptForOthers(boards[1:]), c.node(boards[1]).LastHeartbeat
-		var before [3]int64
+	legitimateWrites := func() string {
+		snapshots := boards[0].Exec("ls", dataDir+"/snapshots")
+		return c.storeWrites() + c.keptForOthers(boards[1:]) + snapshots
+	}
+	bytesWritten := func() (written [3]int64) {
 		for i, b := range boards {
 			b.Sync()
-			before[i] = b.Disk().Written
+			written[i] = b.Disk().Written
 		}
+		return written
+	}
+	w := c.watch("node")
+	for range tries {
+		beat := c.node(boards[1]).LastHeartbeat
+		// The two readings of the legitimate writes enclose those of the cards, so that none goes unnoticed.
+		first := legitimateWrites()
+		before := bytesWritten()
 		w.changesOf(boards[1], window)
-		if now := c.storeWrites() + c.keptForOthers(boards[1:]); now != written {
-			c.t.Logf("there was something to write: %s, then %s", written, now)
+		after := bytesWritten()
+		if last := legitimateWrites(); last != first {
+			c.t.Logf("there was something to write: %s, then %s", first, last)
 			continue
 		}
 		if now := c.node(boards[1]).LastHeartbeat; !now.After(beat.Add(window / 2)) {
@@ -245,9 +255,9 @@ func idle(c *cluster) {
 		// 20 MB a day are 7 kB in half a minute, which is less than two blocks;
 		// one put costs 35 kB or more.
 		for i, b := range boards {
-			b.Sync()
-			if n := b.Disk().Written - before[i]; n > 16<<10 {
-				c.t.Errorf("%s wrote %d bytes in %v while nothing happened", b.Name, n, window)
+			if n := after[i] - before[i]; n > 16<<10 {
+				files := b.Do("find", dataDir, "-type", "f", "-mmin", "-1", "-printf", `%TT %s %p\n`).Out
+				c.t.Errorf("%s wrote %d bytes in %v while nothing happened; the last minute changed:\n%s", b.Name, n, window, files)
 			}
 		}
 		return
