@@ -185,7 +185,7 @@ func (s Spec) resources(g *createRequest) error {
 	}
 	if s.Limits.PIDs != 0 {
 		// Podman treats 0 as unlimited; Debian 12's crun rejects -1.
-		limits.Pids = &specs.LinuxPids{Limit: max(s.Limits.PIDs, 0)}
+		limits.Pids = &specs.LinuxPids{Limit: new(max(s.Limits.PIDs, 0))}
 	}
 	if limits.CPU != nil || limits.Memory != nil || limits.Pids != nil {
 		g.ResourceLimits = limits

@@ -132,7 +132,7 @@ func TestNetRawIsGrantedByDefault(t *testing.T) {
 func TestUnlimitedPIDsAreExplicit(t *testing.T) {
 	for n, want := range map[int64]int64{-1: 0, 50: 50} {
 		g, err := Spec{Name: "a", Image: "b", Limits: Limits{PIDs: n}}.generator()
-		if err != nil || g.ResourceLimits == nil || g.ResourceLimits.Pids == nil || g.ResourceLimits.Pids.Limit != want {
+		if err != nil || g.ResourceLimits == nil || g.ResourceLimits.Pids == nil || g.ResourceLimits.Pids.Limit == nil || *g.ResourceLimits.Pids.Limit != want {
 			t.Errorf("limits for PIDs %d = %+v, %v, want a limit of %d", n, g.ResourceLimits, err, want)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"

@@ -17,7 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 	"github.com/tmaxmax/go-sse"
 
 	"piccolo.io/piccolo/node/api"

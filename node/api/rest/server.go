@@ -20,7 +20,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/hashicorp/golang-lru/simplelru"
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"golang.org/x/net/netutil"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
@@ -490,11 +490,11 @@ type limiter struct {
 	burst     int
 
 	mu      sync.Mutex
-	clients *simplelru.LRU
+	clients *simplelru.LRU[string, *rate.Limiter]
 }
 
 func newLimiter(perSecond float64, burst int) (*limiter, error) {
-	clients, err := simplelru.NewLRU(maxClients, nil)
+	clients, err := simplelru.NewLRU[string, *rate.Limiter](maxClients, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -522,10 +522,8 @@ func (l *limiter) wait(r *http.Request, now time.Time) time.Duration {
 func (l *limiter) reserve(client string, perSecond rate.Limit, burst int, now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var bucket *rate.Limiter
-	if v, ok := l.clients.Get(client); ok {
-		bucket = v.(*rate.Limiter)
-	} else {
+	bucket, ok := l.clients.Get(client)
+	if !ok {
 		bucket = rate.NewLimiter(perSecond, burst)
 		l.clients.Add(client, bucket)
 	}

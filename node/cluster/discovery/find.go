@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/cluster/mdns"

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/cluster/datadir"
@@ -100,7 +100,7 @@ func ask[T any](
 		Multiplier:          1.5,
 		MaxInterval:         2 * time.Second,
 	}
-	return backoff.Retry(ctx, func() (T, error) {
+	answer, err := backoff.Retry(ctx, func() (T, error) {
 		var all error
 		for _, address := range masters {
 			out, err := one(address)
@@ -111,4 +111,5 @@ func ask[T any](
 		}
 		return *new(T), all
 	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(0))
+	return answer, backoff.LastError(err)
 }

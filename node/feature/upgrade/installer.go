@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 
 	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/host/wake"
@@ -194,7 +194,7 @@ func (in *Installer) fetch(ctx context.Context, digest string, failed func(error
 		MaxInterval:         time.Minute,
 	}
 	began := time.Now()
-	return backoff.Retry(ctx, func() (string, error) {
+	path, err := backoff.Retry(ctx, func() (string, error) {
 		path, err := in.opts.Blobs.Fetch(ctx, digest)
 		switch {
 		case errors.Is(err, images.ErrFull):
@@ -206,4 +206,5 @@ func (in *Installer) fetch(ctx context.Context, digest string, failed func(error
 		return path, err
 	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(0),
 		backoff.WithNotify(func(err error, _ time.Duration) { failed(err) }))
+	return path, backoff.LastError(err)
 }

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/golang-lru/simplelru"
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"golang.org/x/crypto/bcrypt"
 	"golang.org/x/time/rate"
 
@@ -80,13 +80,13 @@ type guard struct {
 	hashing chan struct{} // capacity 1
 
 	mu sync.Mutex
-	// known and unknown hold *guesses by guesser. They are separate so that invented names cannot evict a user's entry.
-	known, unknown *simplelru.LRU
+	// known and unknown are separate so that invented names cannot evict a user's entry.
+	known, unknown *simplelru.LRU[guesser, *guesses]
 }
 
 func newGuard() *guard {
-	known, _ := simplelru.NewLRU(maxGuessers, nil) // the size is valid
-	unknown, _ := simplelru.NewLRU(maxGuessers, nil)
+	known, _ := simplelru.NewLRU[guesser, *guesses](maxGuessers, nil) // the size is valid
+	unknown, _ := simplelru.NewLRU[guesser, *guesses](maxGuessers, nil)
 	return &guard{hashing: make(chan struct{}, 1), known: known, unknown: unknown}
 }
 
@@ -128,7 +128,7 @@ func (g *guard) guessesOf(who guesser, known bool) *guesses {
 		found = &guesses{left: rate.NewLimiter(rate.Every(guessPause), maxGuesses)}
 		all.Add(who, found)
 	}
-	return found.(*guesses)
+	return found
 }
 
 // check returns the HTTP status for a password. u is nil for an unknown user.

@@ -525,14 +525,17 @@ func SyntaxError(name string, content []byte) error {
 func syntaxError(name string, r *bytewise, err error) error {
 	line, text := r.line()
 	f := Finding{File: name, Line: line, Message: strings.TrimPrefix(err.Error(), "yaml: ")}
-	var at *yaml.ParserError
-	if !errors.As(err, &at) {
+	at, ok := errors.AsType[*yaml.LoadError](err)
+	if !ok {
+		return wrong(f)
+	}
+	f.Message = at.Message
+	if at.Stage == yaml.ComposerStage {
 		if strings.Contains(f.Message, "unknown anchor") {
 			f.Hint = "define the anchor with &NAME earlier in the same file"
 		}
 		return wrong(f)
 	}
-	f.Message = at.Message
 	if at, key := r.webSpace(); at > 0 {
 		return wrong(webSpaceAfter(Finding{File: name, Line: at}, key))
 	}
@@ -557,7 +560,7 @@ func syntaxError(name string, r *bytewise, err error) error {
 		f.Message = "unexpected \": \", or missing \":\" on the previous line"
 		f.Hint = "quote values that contain a colon, and align the keys of a mapping"
 	case strings.Contains(at.Message, "unexpected end of stream"):
-		f.Line = max(at.Line, 1)
+		f.Line = max(at.ContextMark.Line, 1)
 		f.Message = "unterminated quoted string"
 	case strings.Contains(at.Message, "expected ',' or"):
 		f.Message = "missing comma or closing bracket"

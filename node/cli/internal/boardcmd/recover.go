@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"

@@ -18,7 +18,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
@@ -156,7 +156,7 @@ func UntilNode(ctx context.Context, c *client.HTTP, match func(topology.Node) bo
 		}
 		return struct{}{}, err
 	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(0))
-	return err
+	return backoff.LastError(err)
 }
 
 // StaleFlag is shared by the commands that read cluster state.
@@ -280,13 +280,14 @@ func RetryUnavailable[T any](ctx context.Context, request func() (T, error)) (T,
 		Multiplier:      2,
 		MaxInterval:     5 * time.Second,
 	}
-	return backoff.Retry(ctx, func() (T, error) {
+	answer, err := backoff.Retry(ctx, func() (T, error) {
 		answer, err := request()
 		if err != nil && Classify(err).Kind != api.KindUnavailable {
 			err = backoff.Permanent(err)
 		}
 		return answer, err
 	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(unavailableTimeout))
+	return answer, backoff.LastError(err)
 }
 
 // Modes that a node reports: connected to a master, not connected, and removed from its cluster.

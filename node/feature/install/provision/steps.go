@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 	"github.com/docker/go-units"
 
 	"piccolo.io/piccolo/node/api"
@@ -209,7 +209,7 @@ func (b *target) reboot(ctx context.Context) error {
 		}
 		return out, err
 	}, backoff.WithBackOff(backoff.NewConstantBackOff(reloginPause)), backoff.WithMaxElapsedTime(reloginTimeout))
-	return err
+	return backoff.LastError(err)
 }
 
 // relogin reconnects to a board after a lost link or a reboot of the board or its jump host.
@@ -222,6 +222,7 @@ func (r *run) relogin(ctx context.Context, b *target) error {
 		}
 		return struct{}{}, err
 	}, backoff.WithBackOff(backoff.NewConstantBackOff(reloginPause)), backoff.WithMaxElapsedTime(reloginTimeout))
+	err = backoff.LastError(err)
 	if err != nil && !errors.Is(err, errHostKey) && ctx.Err() == nil {
 		return api.Unavailablef("the board is still unreachable after %.0f minutes: %s",
 			reloginTimeout.Minutes(), api.Classify(err).Message).
@@ -294,7 +295,7 @@ func (r *run) awaitReady(ctx context.Context, b *target) error {
 		return n, nil
 	}, backoff.WithBackOff(backoff.NewConstantBackOff(500*time.Millisecond)), backoff.WithMaxElapsedTime(readyTimeout))
 	if err != nil {
-		return err
+		return backoff.LastError(err)
 	}
 	b.node = &n
 	r.terminal.progress(b.Address, fmt.Sprintf("%s is %s", n.Name, n.Status.Word()))

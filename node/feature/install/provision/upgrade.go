@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/workload/upgradeplan"
@@ -110,7 +110,7 @@ func (r *run) assessUpgrade(b, first *target) (err error) {
 func (r *run) awaitMasters(ctx context.Context, boards []*target) (leader string, err error) {
 	isMaster := func(b *target) bool { return b.member().Role == topology.RoleMaster }
 	b := boards[max(0, slices.IndexFunc(boards, isMaster))]
-	return backoff.Retry(ctx, func() (string, error) {
+	leader, err = backoff.Retry(ctx, func() (string, error) {
 		var nodes []topology.Node
 		var status api.Status
 		if err := cmp.Or(b.shell.ask(ctx, piccolo("node", "ls"), &nodes), b.shell.ask(ctx, piccolo("status"), &status)); err != nil {
@@ -125,6 +125,7 @@ func (r *run) awaitMasters(ctx context.Context, boards []*target) (leader string
 		}
 		return status.Self.Leader, nil
 	}, backoff.WithBackOff(backoff.NewConstantBackOff(time.Second)), backoff.WithMaxElapsedTime(readyTimeout))
+	return leader, backoff.LastError(err)
 }
 
 func (r *run) upgrade(ctx context.Context, b *target, flags []string) error {

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 	"github.com/google/renameio/v2"
 
 	"piccolo.io/piccolo/node/api"
@@ -110,7 +110,7 @@ func (r *Replacement) Remove(ctx context.Context) error {
 	}
 	pause := backoff.NewConstantBackOff(releasePause)
 	_, err := backoff.Retry(ctx, attempt, backoff.WithBackOff(pause), backoff.WithMaxElapsedTime(releaseTimeout))
-	return err
+	return backoff.LastError(err)
 }
 
 // tryRemove requests the removal if necessary. It returns nil only if the old node is no longer listed.

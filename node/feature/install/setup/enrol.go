@@ -11,7 +11,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
@@ -103,7 +103,7 @@ func (e *enrolment) register(
 				e.opts.Progress("waiting for an administrator: run `piccolo node approve "+name+"` on a master", true)
 			}
 			waiting = true
-			return a, &backoff.RetryAfterError{Duration: max(a.RetryAfter, time.Second)}
+			return a, backoff.RetryAfter(max(a.RetryAfter, time.Second), nil)
 		case err == nil:
 			return a, nil
 		case transient(err) && (waiting || time.Since(began) < registrationTimeout):
@@ -119,7 +119,7 @@ func (e *enrolment) register(
 		return a, fmt.Errorf("wait for approval: %w; the request is still pending: run `piccolo join` again to resume",
 			ctx.Err())
 	}
-	return a, err
+	return a, backoff.LastError(err)
 }
 
 // ask sends one registration request and records whether the master may now know this board's key.

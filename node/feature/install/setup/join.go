@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v7"
 	"golang.org/x/sync/errgroup"
 
 	"piccolo.io/piccolo/gossip"
@@ -335,7 +335,7 @@ func (e *enrolment) greetBusy(ctx context.Context) (time.Time, error) {
 	if err != nil || port != strconv.Itoa(config.DefaultAPIPort) {
 		return e.greet(ctx)
 	}
-	return backoff.Retry(ctx, func() (time.Time, error) {
+	at, err := backoff.Retry(ctx, func() (time.Time, error) {
 		at, err := e.greet(ctx)
 		if err != nil && !errors.Is(err, pki.ErrSilent) {
 			return at, backoff.Permanent(err)
@@ -346,6 +346,7 @@ func (e *enrolment) greetBusy(ctx context.Context) (time.Time, error) {
 		}
 		return at, err
 	}, backoff.WithMaxElapsedTime(registrationTimeout))
+	return at, backoff.LastError(err)
 }
 
 func busyText(master string) string {
