@@ -225,8 +225,8 @@ func TestValuesThatAreNone(t *testing.T) {
 		{"PUT", "/api/v1/secrets/db", `{"content":null}`, "the request has no content"},
 		{"PUT", "/api/v1/configs/conf?dry_run=1", `{}`, "the request has no content"},
 		{"PUT", "/api/v1/secrets/db", `{"content":"hunter 2"}`, "the content is not valid base64"},
-		{"POST", "/api/v1/apps/shop/scale", `{"web":"2"}`, "a value cannot be a string: expected an integer"},
-		{"POST", "/api/v1/apps/shop/scale", `{"replicas":{"web":2}}`, "a value cannot be an object: expected an integer"},
+		{"POST", "/api/v1/apps/shop/scale", `{"web":"2"}`, `field "web" cannot be a string: expected an integer`},
+		{"POST", "/api/v1/apps/shop/scale", `{"replicas":{"web":2}}`, `field "replicas" cannot be an object: expected an integer`},
 	} {
 		isProblem(t, ask(t, c, h, x.method, x.target, x.body), 400, api.KindInvalid, x.says)
 	}

@@ -264,14 +264,14 @@ func explainJSON(err error) error {
 	case errors.As(err, &syntax):
 		return api.Invalidf("the body is not valid JSON: %s, at byte %d", syntax, syntax.Offset)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return api.Invalidf("the body is not valid JSON: unexpected end of input")
+		return api.Invalidf("the body is not valid JSON: unexpected end of JSON input")
 	case errors.As(err, new(base64.CorruptInputError)):
 		return api.Invalidf("the content is not valid base64").WithHint("encode it with `base64 -w0 FILE`")
-	case errors.As(err, &mismatch) && mismatch.Field == "": // encoding/json reports no field name for map values
+	case errors.As(err, &mismatch) && mismatch.Field == "":
 		return api.Invalidf("a value cannot be %s: expected %s", describeValue(mismatch.Value), describeType(mismatch.Type))
 	case errors.As(err, &mismatch):
 		return api.Invalidf("field %q cannot be %s: expected %s",
-			mismatch.Field, describeValue(mismatch.Value), describeType(mismatch.Type))
+			topology.Shorten(mismatch.Field), describeValue(mismatch.Value), describeType(mismatch.Type))
 	}
 	return api.Invalidf("invalid body: %w", err)
 }

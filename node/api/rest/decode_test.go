@@ -16,7 +16,7 @@ func TestJSONThatIsRefused(t *testing.T) {
 	wide := `{"labels":` + strings.Repeat(`[`, 5000) + strings.Repeat(`]`, 5000) + `}`
 	for name, c := range map[string]struct{ body, says string }{
 		"not JSON":              {`labels`, "not valid JSON"},
-		"cut off":               {`{"labels":{"a":"b"`, "unexpected end of input"},
+		"cut off":               {`{"labels":{"a":"b"`, "unexpected end of JSON input"},
 		"no object":             {`["a"]`, "not a JSON object"},
 		"null":                  {`null`, "not a JSON object"},
 		"number":                {`12`, "not a JSON object"},
