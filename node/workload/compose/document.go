@@ -27,15 +27,12 @@ func render(sections []doc) (string, error) {
 		if n == nil {
 			continue
 		}
-		e := yaml.NewEncoder(&out)
-		e.SetIndent(2)
 		n.Style = 0
-		if err := e.Encode(n); err != nil {
+		text, err := encode(n)
+		if err != nil {
 			return "", err
 		}
-		if err := e.Close(); err != nil {
-			return "", err
-		}
+		out.Write(text)
 	}
 	return escapeInvisible(out.String()), nil
 }
@@ -166,6 +163,6 @@ func oneLine(n *yaml.Node) string {
 		return ""
 	}
 	n.Style |= yaml.FlowStyle
-	text, _ := yaml.Marshal(n) // nodeOf returns only valid nodes
+	text, _ := encode(n) // nodeOf returns only valid nodes
 	return strings.TrimSpace(string(text))
 }

@@ -23,7 +23,7 @@ import (
 // allowPreStart adds pre_start to the schema of compose-go, which predates that key. Its entries then stay in the
 // model, also those of included and extended files. The rules restrict their keys.
 var allowPreStart = lean.Once(func() {
-	const keys = `"pre_start": {"type": "array", "items": {"$ref": "#/definitions/service"}}, ` +
+	const keys = `"pre_start": {"type": "array", "items": {"$ref": "#/$defs/service"}}, ` +
 		`"per_replica": {"type": ["boolean", "string"]}, `
 	schema.Schema = strings.Replace(schema.Schema, `"post_start":`, keys+`"post_start":`, 1)
 })

@@ -149,9 +149,6 @@ func keepLayout(n *yaml.Node, lines []string) {
 	for i := range keysOf(n) {
 		key := n.Content[2*i]
 		value := n.Content[2*i+1]
-		if key.Tag == "!!merge" {
-			key.Tag = ""
-		}
 		if n.Style == yaml.FlowStyle {
 			continue
 		}
@@ -168,11 +165,9 @@ func keepLayout(n *yaml.Node, lines []string) {
 
 // encodeIndented returns the text of a document, or "" if it cannot be encoded.
 func encodeIndented(document *yaml.Node) string {
-	var out strings.Builder
-	e := yaml.NewEncoder(&out)
-	e.SetIndent(2)
-	if e.Encode(document) != nil || e.Close() != nil {
+	text, err := encode(document)
+	if err != nil {
 		return ""
 	}
-	return blankMarks.ReplaceAllString(out.String(), "\n\n")
+	return blankMarks.ReplaceAllString(string(text), "\n\n")
 }

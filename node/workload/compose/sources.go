@@ -138,14 +138,11 @@ func portsInRanges(list *yaml.Node, expand func(string) string) (total int) {
 
 // content encodes the file for compose-go, without the parts that were dropped.
 func (s *source) content() ([]byte, error) {
-	var out bytes.Buffer
-	encoder := yaml.NewEncoder(&out)
-	for _, doc := range s.docs {
-		if err := encoder.Encode(doc); err != nil {
-			return nil, fmt.Errorf("%s: %w", s.name, err)
-		}
+	text, err := encode(s.docs...)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", s.name, err)
 	}
-	return out.Bytes(), encoder.Close()
+	return text, nil
 }
 
 // root returns the top-level node of a document.
