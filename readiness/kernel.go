@@ -362,7 +362,7 @@ func EnableMemoryCgroup(text string) (string, error) {
 			head = append(head, t)
 		}
 	}
-	for _, option := range strings.Fields(cgroupOptions) {
+	for option := range strings.FieldsSeq(cgroupOptions) {
 		if !slices.ContainsFunc(head, func(t token) bool { return t.word == option }) {
 			head = append(head, token{space: " ", word: option})
 		}

@@ -104,7 +104,7 @@ func TestAdviceListsAppsThatStayUnhealthy(t *testing.T) {
 	checked.HealthyWithin = &within
 	var apps []workload.InstanceStatus
 	var lines []string
-	for _, app := range strings.Fields("a b c d e f g") {
+	for app := range strings.FieldsSeq("a b c d e f g") {
 		i := in("1", workload.StatePending, time.Hour)
 		i.App, i.Reason = app, "/mnt/"+app+" is not mounted"
 		apps, lines = append(apps, i), append(lines, app+"/db-1 is Pending for 60m: "+i.Reason+" (`piccolo app show "+app+"`)")

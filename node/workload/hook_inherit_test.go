@@ -76,8 +76,8 @@ func setNonZero(t *testing.T, v reflect.Value) {
 		v.Set(reflect.MakeMap(v.Type()))
 		v.SetMapIndex(reflect.Zero(v.Type().Key()), reflect.Zero(v.Type().Elem()))
 	case kind == reflect.Struct:
-		for i := range v.NumField() {
-			setNonZero(t, v.Field(i))
+		for _, field := range v.Fields() {
+			setNonZero(t, field)
 		}
 	default:
 		t.Fatalf("setNonZero has no case for %s", v.Type())

@@ -286,7 +286,7 @@ func (r *Real) ServicePID(t testing.TB) int {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, pid := range strings.Fields(string(children)) {
+	for pid := range strings.FieldsSeq(string(children)) {
 		status, _ := os.ReadFile("/proc/" + pid + "/status")
 		for line := range strings.Lines(string(status)) {
 			if f := strings.Fields(line); len(f) > 1 && f[0] == "NSpid:" && f[len(f)-1] == inner {

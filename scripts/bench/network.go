@@ -113,7 +113,7 @@ func (a *apps) numbers(ctx context.Context, b *board, command string) (out []flo
 	if err != nil {
 		return nil, err
 	}
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		n, err := strconv.ParseFloat(word, 64)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", command, err)

@@ -129,8 +129,7 @@ func nothingSent(err error) bool {
 }
 
 func kindOf(err error) api.Kind {
-	var e *api.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*api.Error](err); ok {
 		return e.Kind
 	}
 	return ""

@@ -73,7 +73,7 @@ func (l *laptop) downloadClient(set *release.Set) {
 	l.check(err)
 	l.write("tools/ssh", fmt.Sprintf("#!/bin/sh\nexec %s -F %s \"$@\"\n", ssh, l.path("ssh_config")))
 	l.check(os.Chmod(l.path("tools/ssh"), 0o700))
-	for _, tool := range strings.Fields("sh curl tar gzip sed grep sha256sum uname mkdir mktemp rm mv ln") {
+	for tool := range strings.FieldsSeq("sh curl tar gzip sed grep sha256sum uname mkdir mktemp rm mv ln") {
 		path, err := exec.LookPath(tool)
 		l.check(err)
 		l.check(os.Symlink(path, l.path("tools/"+tool)))

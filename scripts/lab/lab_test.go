@@ -13,8 +13,7 @@ import (
 
 // exitCode is the code of a command that ran and failed, or -1.
 func exitCode(err error) int {
-	var failed *Error
-	if errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*Error](err); ok {
 		return failed.Code
 	}
 	return -1

@@ -209,10 +209,9 @@ func (s Script) Output(ctx context.Context, stdin io.Reader, args ...string) (Ou
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = endTime
 	err := cmd.Run()
-	var exit *exec.ExitError
 	if err != nil && ctx.Err() != nil {
 		err = ctx.Err() // why it was killed says more than that it was
-	} else if errors.As(err, &exit) {
+	} else if _, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = nil
 	}
 	if err != nil {

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"maps"
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
@@ -55,9 +56,7 @@ func (w *Runner) host() string {
 
 // readRepairs processes the calls of Recreate and Impair.
 func (w *Runner) readRepairs(in inbox) {
-	for dependency, reasons := range in.impaired {
-		w.impaired[dependency] = reasons
-	}
+	maps.Copy(w.impaired, in.impaired)
 	for _, u := range w.order {
 		if u.want != nil && u.ctr != nil && in.outdated[u.ctr.ID] != "" {
 			u.outdated = in.outdated[u.ctr.ID]

@@ -70,8 +70,7 @@ func (s *Sender) address() string {
 
 // redact removes credentials from a response or error, because servers may echo the request.
 func (s *Sender) redact(answer string, err error) (string, error) {
-	var failed *url.Error
-	if errors.As(err, &failed) { // its text includes the URL
+	if failed, ok := errors.AsType[*url.Error](err); ok { // its text includes the URL
 		err = failed.Err
 	}
 	if err != nil {

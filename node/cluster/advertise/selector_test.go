@@ -12,7 +12,7 @@ import (
 // places reads "192.168.1.10@eth0 fd00::1@eth0".
 func places(text string) []netmon.Place {
 	var out []netmon.Place
-	for _, p := range strings.Fields(text) {
+	for p := range strings.FieldsSeq(text) {
 		addr, on, _ := strings.Cut(p, "@")
 		out = append(out, netmon.Place{Addr: netip.MustParseAddr(addr), Interface: on})
 	}

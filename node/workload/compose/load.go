@@ -343,7 +343,7 @@ func (p *project) defaults() ([]string, error) {
 	if list := p.env["COMPOSE_FILE"]; list != "" {
 		separator := cmp.Or(p.env["COMPOSE_PATH_SEPARATOR"], string(os.PathListSeparator))
 		var files []string
-		for _, f := range strings.Split(list, separator) {
+		for f := range strings.SplitSeq(list, separator) {
 			if f != "-" && !filepath.IsAbs(f) {
 				f = filepath.Join(p.dir, f)
 			}

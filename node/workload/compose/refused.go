@@ -98,7 +98,7 @@ func (p *project) complaint(text string) (again bool) {
 		p.partial = true
 		return len(p.errors) < maxRefused && p.sources.drop(path)
 	}
-	for _, quoted := range strings.Split(unknown[1], ", ") {
+	for quoted := range strings.SplitSeq(unknown[1], ", ") {
 		full := append(slices.Clone(path), strings.Trim(quoted, "'"))
 		if r := serviceRules()[full[len(full)-1]]; len(full) == 3 && path[0] == "services" && r.no != "" {
 			// The key is newer than compose-go.
