@@ -233,7 +233,7 @@ func (s *Service) tryAppFile(kind workload.FileKind, name string, in FileContent
 			continue
 		}
 		f, err := s.FileStore.File(kind, have.Name)
-		if err == nil && bytes.Equal(f.Content, in.Content) {
+		if err == nil && f.HasContent(in.Content) {
 			return FileChanged{File: have, Changed: false}
 		}
 		out.Version = have.Version

@@ -298,7 +298,7 @@ func (m *Manager) BringFile(
 		Content:   content,
 	}
 	for _, r := range t.All() {
-		if r.Value.App != app || r.Value.Of != name || !bytes.Equal(r.Value.Content, content) {
+		if r.Value.App != app || r.Value.Of != name || !r.Value.HasContent(content) {
 			continue
 		}
 		if !idle[r.Key] {

@@ -185,7 +185,7 @@ func (a archive) secret() ([]byte, error) {
 		return nil, err
 	}
 	var out bytes.Buffer
-	compressed := gzip.NewWriter(&out)
+	compressed, _ := gzip.NewWriterLevel(&out, gzip.BestCompression) // a secret is small; the level is valid
 	err := cmp.Or(a.write(compressed), compressed.Close())
 	return out.Bytes(), cmp.Or(err, only(out.Len() > workload.MaxFileBytes, errTooLarge))
 }

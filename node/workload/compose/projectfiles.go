@@ -192,7 +192,7 @@ func readable(rel string) string {
 }
 
 // archiveName returns the name of the secret for a project path. It is not a config, because such files often contain
-// passwords and keys.
+// passwords and keys. workload.File.HasContent recognizes the hash at its end.
 func (p *project) archiveName(rel string) string {
 	return fmt.Sprintf("%s_%.40s-%.3x", p.app.Name, readable(rel), sha256.Sum256([]byte(rel)))
 }

@@ -80,7 +80,7 @@ func writeMembers(members map[string]member) ([]byte, error) {
 		names[name] = Entry{}
 	}
 	var out bytes.Buffer
-	compressed := gzip.NewWriter(&out)
+	compressed, _ := gzip.NewWriterLevel(&out, gzip.BestCompression) // a secret is small; the level is valid
 	w := tar.NewWriter(compressed)
 	for _, name := range names.Paths() {
 		if parent, ok := members[path.Dir(name)]; ok && parent.header.Typeflag != tar.TypeDir {
