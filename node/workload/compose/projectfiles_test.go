@@ -108,7 +108,9 @@ func TestAnotherCheckoutChangesNothing(t *testing.T) {
 func TestUploadOfAnEarlierReleaseStaysUntilItChanges(t *testing.T) {
 	const name = "my-shop_conf-0c326c"
 	var archive bytes.Buffer
-	compressed := gzip.NewWriter(&archive)
+	// An earlier Go release compressed the same files to other bytes.
+	compressed, err := gzip.NewWriterLevel(&archive, gzip.NoCompression)
+	runtest.OK(t, err)
 	w := tar.NewWriter(compressed)
 	for _, e := range [][2]string{{"."}, {"a", "1"}, {"sub"}, {"sub/b", "2"}} {
 		h := &tar.Header{Typeflag: tar.TypeReg, Name: e[0], Mode: 0o644, Size: int64(len(e[1]))}
@@ -123,7 +125,8 @@ func TestUploadOfAnEarlierReleaseStaysUntilItChanges(t *testing.T) {
 	past := compose.Past{
 		Services: []workload.Service{{Name: "web", Spec: workload.ContainerSpec{Secrets: []workload.SecretUse{use}}}},
 		Stored: func(secret string, content []byte) string {
-			if secret == name && bytes.Equal(content, archive.Bytes()) {
+			stored := workload.File{App: "my-shop", Of: name, Content: archive.Bytes()}
+			if secret == name && stored.HasContent(content) {
 				return use.Name
 			}
 			return ""
