@@ -34,6 +34,7 @@ type Key struct {
 
 // NewKey generates a key for the cluster with the given CA fingerprint.
 func NewKey(cluster, fingerprint string, now time.Time) (Key, error) {
+	//lint:ignore SA1019 Masters of earlier releases encrypt backups only for X25519 keys.
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return Key{}, fmt.Errorf("generate recovery key: %w", err)
@@ -174,10 +175,16 @@ func CheckOverwrite(name string) error {
 
 // ValidateRecipient validates a public recovery key.
 func ValidateRecipient(recipient string) error {
-	if _, err := age.ParseX25519Recipient(recipient); err != nil {
+	if _, err := parseRecipient(recipient); err != nil {
 		return fmt.Errorf("recipient %.80q: %w: a public key begins with age1", recipient, ErrBadKey)
 	}
 	return nil
+}
+
+// parseRecipient parses a public recovery key.
+func parseRecipient(recipient string) (age.Recipient, error) {
+	//lint:ignore SA1019 Every existing recovery key is an X25519 key.
+	return age.ParseX25519Recipient(recipient)
 }
 
 // KeyHint says where to find the recovery key.

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"filippo.io/age"
-
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -82,7 +80,7 @@ func (m Manifest) Validate() error {
 	if err := topology.ValidateName(m.Cluster); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
-	if _, err := age.ParseX25519Recipient(m.Recipient); err != nil {
+	if _, err := parseRecipient(m.Recipient); err != nil {
 		return fmt.Errorf("invalid recipient %.40q", m.Recipient)
 	}
 	switch {

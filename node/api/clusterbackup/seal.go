@@ -13,7 +13,7 @@ const maxHeader = 16 << 10
 
 // Encrypt returns a writer that writes an age file for a public recovery key to w. Close completes the file.
 func Encrypt(w io.Writer, recipient string) (io.WriteCloser, error) {
-	to, err := age.ParseX25519Recipient(recipient)
+	to, err := parseRecipient(recipient)
 	if err != nil {
 		return nil, fmt.Errorf("recipient: %w", err)
 	}

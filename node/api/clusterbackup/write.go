@@ -55,7 +55,7 @@ func write(w io.Writer, m Manifest, p Parts) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
-	recipient, err := age.ParseX25519Recipient(m.Recipient)
+	recipient, err := parseRecipient(m.Recipient)
 	if err != nil {
 		return Info{}, fmt.Errorf("recipient: %w", err)
 	}

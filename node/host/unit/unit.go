@@ -413,7 +413,7 @@ func Stopping() bool {
 	defer cancel()
 	state := ""
 	err := machineManager{}.with(ctx, func(c *dbus.Conn) (err error) {
-		state, err = c.GetManagerProperty("SystemState")
+		state, err = c.GetManagerPropertyContext(ctx, "SystemState")
 		return err
 	})
 	return err == nil && strings.Contains(state, "stopping")
