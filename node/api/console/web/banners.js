@@ -1,6 +1,6 @@
 // Banners about connection, quorum and clock problems, shown above every page.
 import { useCluster, useConnection, useLogin, useSession } from './state.js';
-import { html, span, useEffect, useState } from './ui.js';
+import { html, span, useLayoutEffect, useState } from './ui.js';
 import { moveTo, moveWhenPossible, otherMasters } from './failover.js';
 
 const farOff = 2 * 60 * 1000;
@@ -8,7 +8,8 @@ const farOff = 2 * 60 * 1000;
 function Lost({ since }) {
   const session = useSession();
   const others = otherMasters(session);
-  useEffect(() => moveWhenPossible(session), [session]);
+  // The switch must be canceled as soon as the connection is back. useEffect would wait for a timer, which a hidden tab delays.
+  useLayoutEffect(() => moveWhenPossible(session), [session]);
   const move = (origin) => (event) => { event.preventDefault(); moveTo(origin, session); };
   return html`
     <div class="notice bad" id="lost">

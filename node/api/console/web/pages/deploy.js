@@ -37,7 +37,8 @@ function useDeploy({ upload_limit: limit, user, role }) {
   useLayoutEffect(() => { drafts.set(owner, { ...input, name: keptName(input), project: null }); }, [input]);
   const [outcome, setOutcome] = useState({});
   const newest = useRef(0);
-  useEffect(() => () => { newest.current++; }, []);
+  // A layout effect is cleaned up at once, so an answer that arrives after the user has left cannot navigate to the app.
+  useLayoutEffect(() => () => { newest.current++; }, []);
   async function step(busy, work) {
     const id = ++newest.current;
     const current = () => id === newest.current;
