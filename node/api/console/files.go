@@ -164,10 +164,14 @@ func acceptsGzip(header string) bool {
 	return false
 }
 
+// compressionLevel is the lowest level at which package flate compares several matches. The default level
+// is faster, but its output is 2% larger, which exceeds the console's size budget.
+const compressionLevel = 7
+
 func compress(content []byte) []byte {
 	var out bytes.Buffer
-	z := gzip.NewWriter(&out)
-	_, _ = z.Write(content) // writing to a buffer cannot fail
+	z, _ := gzip.NewWriterLevel(&out, compressionLevel) // fails only for an invalid level
+	_, _ = z.Write(content)                             // writing to a buffer cannot fail
 	_ = z.Close()
 	return out.Bytes()
 }
