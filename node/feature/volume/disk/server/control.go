@@ -80,7 +80,10 @@ type view struct {
 // the caller must ensure.
 func send(ctx context.Context, r request, descriptors ...int) (*json.Decoder, error) {
 	conn, err := dial(ctx, r, descriptors...)
-	return json.NewDecoder(conn), err
+	if err != nil {
+		return nil, err
+	}
+	return json.NewDecoder(conn), nil
 }
 
 // dial is like send, but returns the connection.
