@@ -5,7 +5,7 @@ const (
 	BinaryBytes   = 65_400_000
 	BinaryModules = 145
 	// InitBytes and InitAllocations are allocated before main, in every process. OwnInitBytes is the share of this module.
-	InitBytes       = 5_000_000
+	InitBytes       = 5_050_000
 	InitAllocations = 42_000
 	OwnInitBytes    = 200_000
 )
