@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -157,6 +158,43 @@ func TestFreezeThawKill(t *testing.T) {
 
 	b.Kill("sleep")
 	l.Eventually(10*time.Second, "sleep is gone", func() error { return b.hasProcess("sleep 1002", false) })
+}
+
+// With cgroup v1, a process that starts a program can be left waiting for its frozen child, and the kernel then never
+// reports the board as frozen.
+func TestFreezeStopsBoardThatStartsPrograms(t *testing.T) {
+	t.Parallel()
+	l := Up(t, 1, Options{})
+	b := l.Board(1)
+	b.WriteFile("/tmp/started", "")
+	for range 4 {
+		b.Spawn("timeout", "300", "dash", "-c", "while /bin/true; do echo >>/tmp/started; done")
+	}
+	counter := fmt.Sprintf("/proc/%d/root/tmp/started", b.InitPID())
+	started := func() int64 {
+		t.Helper()
+		info, err := os.Stat(counter)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return info.Size()
+	}
+
+	for range 50 {
+		b.Freeze(WholeBoard)
+		before := started()
+		l.mustRun("ls") // gives a process that is not frozen the time to run
+		if after := started(); after != before {
+			t.Fatalf("the frozen board started %d programs, want none", after-before)
+		}
+		b.Thaw(WholeBoard)
+		l.Eventually(10*time.Second, "the thawed board starts programs", func() error {
+			if started() == before {
+				return errors.New("it has started none")
+			}
+			return nil
+		})
+	}
 }
 
 func TestPodmanService(t *testing.T) {

@@ -106,9 +106,19 @@ fuse_abort() {
     for number; do echo 1 >"connections/$number/abort"; done' sh $numbers 2>/dev/null || true
 }
 
-# frozen DIRECTORY BOARD. With version 1, a process that waits for the board's frozen FUSE server never counts as frozen,
-# although it cannot run either.
-frozen() { [[ $(<"$1/freezer.state") == FROZEN || $(fuse_connections "$2") ]]; }
+# runnable DIRECTORY: whether a thread of this version 1 cgroup, or of one below it, runs or waits for a CPU.
+runnable() {
+  local thread files=()
+  while read -r thread; do
+    files+=("/proc/$thread/status")
+  done < <(find "$1" -name tasks -exec cat {} + 2>/dev/null)
+  ((${#files[@]} > 0)) && grep -qsE '^State:\s+R' "${files[@]}"
+}
+
+# frozen DIRECTORY BOARD. Version 1 stays in the state FREEZING while a thread waits in the kernel for a frozen one: for
+# its child after vfork, for a lock, or for the board's FUSE server. That thread cannot return to its program either, so
+# it is enough that none runs.
+frozen() { [[ $(<"$1/freezer.state") == FROZEN || $(fuse_connections "$2") ]] || ! runnable "$1"; }
 
 # cgroup_freeze BOARD: every process of the board stops, between two instructions.
 cgroup_freeze() {
