@@ -85,7 +85,7 @@ func (s *server) nodeOf(v place.Volume, name string) (topology.Node, error) {
 }
 
 func (s *server) export(ctx context.Context, p auth.Principal, r ExportRequest) error {
-	v, err := s.findAny(p, r.Volume)
+	v, err := s.findAmong(p, r.Volume, s.withLeftovers(r.Volume))
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"bytes"
 	"fmt"
 	"net/http"
 	"os"
@@ -40,6 +41,24 @@ func TestRemoveLeftoverByItsFormerName(t *testing.T) {
 	if list, err := c.server.removable(ctx, RemoveRequest{Volume: "old/db-data"}); len(list) != 1 || list[0].Name != name {
 		t.Errorf("got %v, %v", list, err)
 	}
+}
+
+func TestExportLeftoverByItsFormerName(t *testing.T) {
+	c := startShop(t, workload.Protection{})
+	b := c.boards[c.Main.ID]
+	left := podman.Volume{Name: "piccolo-old-db-data", Labels: map[string]string{workload.LabelApp: "old"}}
+	_, err := b.podman.EnsureVolume(t.Context(), left)
+	c.Must(err)
+	b.Report(func(_ workload.Plan, r *workload.Report) { r.Volumes = []string{left.Name} })
+	runtest.Until(t, "the volume is listed", func() bool { return len(c.server.copiesOf(left.Name)) > 0 })
+
+	var archive bytes.Buffer
+	c.Must(c.server.export(t.Context(), auth.Admin("anna"), ExportRequest{Volume: "old/db-data", To: &archive}))
+	if archive.Len() == 0 {
+		t.Error("the archive is empty")
+	}
+	err = c.server.export(t.Context(), auth.Admin("anna"), ExportRequest{Volume: "old-db/data", To: &archive})
+	c.WantError(err, api.KindConflict, "belongs to another app")
 }
 
 func TestRemovalOfAPodmanVolumeFailsIfItCannotBeSynced(t *testing.T) {

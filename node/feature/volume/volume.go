@@ -102,7 +102,11 @@ func (s *server) find(p auth.Principal, ref string) (place.Volume, error) {
 // findAny is like find, but also returns a volume that no service mounts. Only an administrator may access that,
 // because its app may have had host access.
 func (s *server) findAny(p auth.Principal, ref string) (place.Volume, error) {
-	copies := s.copiesOf(ref)
+	return s.findAmong(p, ref, s.copiesOf(ref))
+}
+
+// findAmong is findAny with the copies that ref selects if no service mounts it.
+func (s *server) findAmong(p auth.Principal, ref string, copies []VolumeCopy) (place.Volume, error) {
 	if _, err := s.places.Find(ref); err == nil || len(copies) == 0 {
 		return s.find(p, ref)
 	}
