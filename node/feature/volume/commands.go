@@ -205,12 +205,12 @@ func (m Moved) String() string {
 	}
 	text := fmt.Sprintf("Moved %s to %s.", strings.Join(m.Volumes, ", "), m.To)
 	if m.From != "" && m.Bytes > 0 {
-		volume := "VOLUME"
-		if len(m.Volumes) == 1 {
-			volume = m.Volumes[0]
+		var commands []string
+		for _, volume := range m.Volumes {
+			commands = append(commands, "`piccolo volume rm "+volume+" --old`")
 		}
-		text += fmt.Sprintf(" The old copy on %s (%s) is kept until you run `piccolo volume rm %s --old`.",
-			m.From, op.Bytes(m.Bytes), volume)
+		text += fmt.Sprintf(" The old copy on %s (%s) is kept until you run %s.",
+			m.From, op.Bytes(m.Bytes), strings.Join(commands, " and "))
 	}
 	return text
 }
