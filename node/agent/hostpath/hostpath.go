@@ -225,6 +225,10 @@ func (p *Paths) check(i workload.Instance, volumes map[string]string) error {
 			p.addFound(&found, s, path, table)
 		case slices.Contains(had, s.key()):
 			return s.gone(p.opts.Host())
+		case i.DataOn != "" && fillsPath(i, s.path): // a directory from mkdir would not get the project's files
+			return missing("%s was on removed node %s: copy it to %s, "+
+				"or run `piccolo app start %s --empty` to start with only the project's files",
+				s.path, i.DataOn, p.opts.Host(), i.App)
 		case s.volume == "" && i.DataOn != "":
 			return missing("%s was on removed node %s: copy it to %s, or run %s to start with an empty directory",
 				s.path, i.DataOn, p.opts.Host(), sshhint.Command(p.opts.Host(), "mkdir", "-p", s.path))
@@ -232,6 +236,13 @@ func (p *Paths) check(i workload.Instance, volumes map[string]string) error {
 	}
 	p.remember(found)
 	return nil
+}
+
+// fillsPath reports whether the instance has the project's files for a host path, and so can create it.
+func fillsPath(i workload.Instance, path string) bool {
+	return slices.ContainsFunc(i.Spec.Secrets, func(u workload.SecretUse) bool {
+		return u.Fills != "" && workload.PathWithin(path, workload.OwnPath(i.App, u.Fills))
+	})
 }
 
 // CheckBound returns a *MissingError unless dir is bind-mounted on point.

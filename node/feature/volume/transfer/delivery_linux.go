@@ -135,7 +135,22 @@ func (p *project) open() error {
 	if _, err := os.Lstat(p.path); err == nil && p.From == tree.Empty().Digest() { // the node has created the directory
 		return p.adopt(p.From, version{Files: tree.Empty()})
 	}
+	if p.From != "" && p.isBlank() {
+		return p.adopt(p.From, version{Files: tree.Empty()})
+	}
 	return nil
+}
+
+// isBlank reports whether a path without a record is an empty directory, such as one that replaces that of a removed
+// node. Recording that it has no files makes the next deploy deliver them all. A mount point does not count, because
+// files cannot be renamed into it.
+func (p *project) isBlank() bool {
+	var dir, parent unix.Stat_t
+	if unix.Lstat(p.path, &dir) != nil || unix.Stat(filepath.Dir(p.path), &parent) != nil {
+		return false
+	}
+	isDir := dir.Mode&unix.S_IFMT == unix.S_IFDIR
+	return isDir && dir.Dev == parent.Dev && isEmpty(p.path)
 }
 
 func (p *project) saveRecord() error { return p.write("record", p.record) }
@@ -425,6 +440,10 @@ func (p *project) deliver(in io.Reader) (skipped string, err error) {
 	if !p.known {
 		if files == nil {
 			return "", nil
+		}
+		hasContents := len(files) > 1 || files["."].Sum != tree.Dir
+		if hasContents && p.isBlank() {
+			files = tree.Empty()
 		}
 		return "", p.adopt(p.ID, version{Files: files})
 	}

@@ -238,6 +238,35 @@ func TestWithoutRecordEveryDifferenceIsAConflict(t *testing.T) {
 	}
 }
 
+// The user creates such a directory to replace that of a removed node.
+func TestEmptyDirectoryWithoutRecordGetsAllFiles(t *testing.T) {
+	const files = "a=1 b=1"
+	archives := map[string][]byte{
+		"the revision has the files":          packed(t, files),
+		"they are too large for the revision": nil,
+	}
+	for name, archive := range archives {
+		t.Run(name, func(t *testing.T) {
+			s := filled(t, "", false)
+			s.id = treeOfArchive(packed(t, files)).Digest()
+			_, err := inProcess().Deliver(t.Context(), s.path, Delivery{ID: s.id}, bytes.NewReader(archive))
+			must(t, err)
+
+			if conflicts := s.deploy(files, Delivery{}); conflicts != "" {
+				t.Fatalf("the deploy has the conflicts %q, want none", conflicts)
+			}
+			s.want(files)
+		})
+	}
+}
+
+func TestFilesThatTheServiceDeletedAreNotDeliveredAgain(t *testing.T) {
+	s := filled(t, "a=1 b=1", true)
+	s.write("a b")
+	s.deploy("a=1 b=1", Delivery{})
+	s.want("")
+}
+
 func TestWriteAfterTheComparisonIsNotOverwritten(t *testing.T) {
 	s := filled(t, "a=1 b=1", true)
 	first := s.id
