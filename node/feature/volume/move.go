@@ -205,6 +205,7 @@ func (m *move) keys() (keys []string) {
 // chooseNodes checks the request against the masters' state, and chooses the nodes.
 func (m *move) chooseNodes(p auth.Principal, r MoveRequest) (err error) {
 	if !r.NoCopy {
+		m.skipArrived(r.Node)
 		if m.from, err = m.places.Where(m.volumes[0].Data); err != nil {
 			return err
 		}
@@ -241,6 +242,25 @@ func (m *move) chooseNodes(p auth.Principal, r MoveRequest) (err error) {
 				WithHint(hint))
 	}
 	return nil
+}
+
+// skipArrived drops the volumes that only the destination has, unless it has all of them. A service's volumes are on
+// different nodes if some were restored while their node was lost, and that node has returned.
+func (m *move) skipArrived(destination string) {
+	if destination == "" {
+		return
+	}
+	to, err := m.Cluster.Node(destination)
+	if err != nil { // chooseNodes reports it
+		return
+	}
+	elsewhere := slices.DeleteFunc(slices.Clone(m.volumes), func(v place.Volume) bool {
+		isPlain := v.Protection.Copies == nil
+		return isPlain && slices.Equal(m.places.Nodes(v.Data), []string{to.ID})
+	})
+	if len(elsewhere) > 0 {
+		m.volumes = elsewhere
+	}
 }
 
 // candidates returns the nodes that can run the services of a volume, best first.
