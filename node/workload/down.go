@@ -86,6 +86,8 @@ func (a App) whyDown(s Service, instances []InstanceStatus, rollingOut bool) Tex
 	switch {
 	case rollingOut && !troubled:
 		return Text{}
+	case unplaced != nil && unplaced.ReasonCode == ReasonCannotMove: // only the scheduler knows where each volume is
+		return ReasonCannotMove.Say(": ", unplaced.Why())
 	case placed != nil && absent != nil:
 		return Say(": ", absent.NodeName, " is ", absent.absence(), ", and ", placed.progress())
 	case placed != nil:

@@ -40,6 +40,9 @@ func (p *planner) find(q request) (*board, workload.Text) {
 		return nil, s.failedSearch.why
 	}
 	homes := p.homes(q)
+	if why := p.splitData(q, homes); why != "" {
+		return nil, workload.ReasonCannotMove.Say(why)
+	}
 	if why := cmp.Or(p.awaitsData(q), p.missingData(q, homes)); why != "" {
 		return nil, workload.Say(why)
 	}
