@@ -134,7 +134,45 @@ func (s *Service) mayBecomeReady(i workload.InstanceStatus) bool {
 	if n.Lost() && s.Restarting(n.ID) == nil {
 		return false
 	}
-	return n.Status != topology.StatusMaintenance
+	return n.Status != topology.StatusMaintenance && !s.lacksData(i)
+}
+
+// lacksData reports whether an instance needs a volume that is on a lost or removed node.
+func (s *Service) lacksData(i workload.InstanceStatus) bool {
+	for _, v := range s.All() {
+		mounted := v.App == i.App && slices.Contains(v.Services, i.Service)
+		tiedToNode := v.Protection.Copies == nil && !v.Remote && !v.Place.Definition.Floating
+		if mounted && tiedToNode && (s.isStranded(v) || s.wasLeft(v, i)) {
+			return true
+		}
+	}
+	return false
+}
+
+// isStranded reports whether all nodes that have a volume are removed, or lost and not expected back.
+func (s *Service) isStranded(v Volume) bool {
+	mayServe := func(id string) bool {
+		n, err := s.h.Cluster.Node(id)
+		return err == nil && (!n.Lost() || s.Restarting(id) != nil)
+	}
+	nodes := s.Nodes(v.Data)
+	return len(nodes) > 0 && !slices.ContainsFunc(nodes, mayServe)
+}
+
+// wasLeft reports whether an instance waits for a volume that has not returned from a removed node.
+func (s *Service) wasLeft(v Volume, i workload.InstanceStatus) bool {
+	if _, restored := s.Location(v.Key); restored {
+		return false
+	}
+	// Only the instance's new node knows whether it has a host path.
+	refusedByNode := i.Node != "" && i.State == workload.StatePending && i.ReasonCode != workload.ReasonPlanPending
+	return slices.ContainsFunc(s.h.MissingData(), func(left workload.LeftData) bool {
+		if v.Path != "" {
+			return refusedByNode && slices.Contains(left.Slots, workload.SlotName(i.App, i.Service, i.Slot))
+		}
+		_, isLeft := left.Volumes[v.Key]
+		return isLeft
+	})
 }
 
 // recordedNode returns the ID of the node to which the masters have assigned a volume, or "".
@@ -155,7 +193,7 @@ func (s *Service) unready(v Volume) []workload.InstanceStatus {
 		return nil
 	}
 	var unready []workload.InstanceStatus
-	all := s.h.Status().Instances(v.App)
+	all := withUpcoming(apps[at], s.h.Status().Instances(v.App))
 	home := s.recordedNode(v)
 	for _, i := range all {
 		dataIsElsewhere := home != "" && i.Node != home
@@ -179,4 +217,21 @@ func (s *Service) unready(v Volume) []workload.InstanceStatus {
 		}
 	}
 	return unready
+}
+
+// withUpcoming adds a pending instance for each service that lacks its instances. An instance that has just become
+// placeable is not listed until the leader has stored its plan.
+func withUpcoming(app workload.App, instances []workload.InstanceStatus) []workload.InstanceStatus {
+	for _, service := range app.Services {
+		expected := service.Mode != workload.ModeGlobal && service.Replicas > 0
+		listed := slices.ContainsFunc(instances, func(i workload.InstanceStatus) bool { return i.Service == service.Name })
+		if expected && !listed {
+			instances = append(instances, workload.InstanceStatus{
+				App:     app.Name,
+				Service: service.Name,
+				State:   workload.StatePending,
+			})
+		}
+	}
+	return instances
 }
