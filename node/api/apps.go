@@ -605,12 +605,20 @@ func (s *Service) startApp(ctx context.Context, p auth.Principal, r StartRequest
 	if _, _, err := s.AppRecords.App(r.App); err != nil {
 		return d, noApp(r.App, err)
 	}
+	var reassigned bool
+	var notes []string
+	if s.Hooks.StartEmpty != nil { // first, because it may refuse
+		if reassigned, notes, err = s.Hooks.StartEmpty(ctx, p, r.App); err != nil {
+			return d, err
+		}
+	}
 	missed, err := s.AppRecords.StartWithout(ctx, r.App)
 	if err != nil {
 		return d, err
 	}
 	d, err = s.setStopped(ctx, r.App, nil, false)
-	d.Changed = d.Changed || missed
+	d.Changed = d.Changed || missed || reassigned
+	d.Notes = append(d.Notes, notes...)
 	return d, err
 }
 

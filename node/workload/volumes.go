@@ -270,5 +270,11 @@ func (d LeftData) Without(app string, volumes []string) LeftData {
 	return d
 }
 
+// StartEmptyHint returns the advice to start an app without its data from removed nodes. It states the command's whole
+// effect, because a reason names only one volume.
+func StartEmptyHint(app string) string {
+	return "give up all the app's data from that node with `piccolo app start " + app + " --empty`"
+}
+
 // Empty reports whether no data is missing.
 func (d LeftData) Empty() bool { return len(d.Volumes)+len(d.Slots) == 0 }

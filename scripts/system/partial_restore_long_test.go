@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/host/runtest"
@@ -22,82 +23,150 @@ volumes:
   uploads: {x-piccolo: {backup: nas}}
 `
 
-// TestHintsWorkAfterAPartialRestore loses the node of several such apps, restores their volumes, and runs the commands
-// that Piccolo then suggests.
-func TestHintsWorkAfterAPartialRestore(t *testing.T) {
+// manyVolumes has two services that share a volume. ./big is too large for the cluster to keep.
+const manyVolumes = `
+services:
+  web:
+    image: localhost/web:1
+    volumes: ["uploads:/uploads", "shared:/shared", "cache:/cache", "./conf:/conf", "./big:/big"]
+  side:
+    image: localhost/web:1
+    volumes: ["shared:/shared"]
+volumes:
+  uploads: {x-piccolo: {backup: nas}}
+  shared: {x-piccolo: {backup: nas}}
+  cache:
+`
+
+// lossOfData is a cluster whose apps have all their data on board3, and a laptop with their project.
+type lossOfData struct {
+	*cluster
+	master, spare, lost *lab.Board
+	home, bin           string
+}
+
+// startLossOfData deploys the file under each name. Every app gets a photo in its volume uploads, and is backed up.
+func startLossOfData(t *testing.T, file string, apps ...string) *lossOfData {
 	l := lab.Up(t, 3, lab.Options{Base: "trixie"})
-	f := &fleet{cluster: &cluster{Lab: l, t: t}}
-	master, spare, lost := l.Board(1), l.Board(2), l.Board(3)
-	home := t.TempDir()
 	bin, err := filepath.Abs(cmp.Or(os.Getenv("PICCOLO_BIN"), "../../bin/piccolo"))
 	runtest.OK(t, err)
-	laptop := func(stdin, script string, want expectation) {
-		t.Helper()
-		f.expectWith(l.Switch(), stdin, want,
-			"env", "HOME="+home, "XDG_CONFIG_HOME=", "P="+bin, "sh", "-ec", "cd; "+script)
+	c := &lossOfData{
+		cluster: &cluster{Lab: l, t: t},
+		master:  l.Board(1),
+		spare:   l.Board(2),
+		lost:    l.Board(3),
+		home:    t.TempDir(),
+		bin:     bin,
 	}
-	lose := func() {
-		t.Helper()
-		lost.PowerCut()
-		f.shows(master, "status", "board3 is lost")
-	}
-	restore := func(app string) {
-		t.Helper()
-		// The limit is below the two minutes for which a restore waits for a service that may start.
-		f.expect(master, ok("not ready yet"), "timeout", "110", "piccolo", "volume", "restore", app+"/uploads",
-			"--node", spare.Name, "--key", dataDir+"/recovery.key", "--yes")
-	}
-	wantRunning := func(app, settings string) {
-		t.Helper()
-		f.shows(master, "app show "+app, "Running, revision", "board2 +Healthy")
-		f.expect(spare, ok("^"+settings+"\\s*$"), "cat", "/srv/piccolo-apps/"+app+"/conf/settings")
-		f.expect(spare, ok("^photo\\s*$"), "cat", uploadsOf(app)+"/photo")
-	}
+	(&fleet{cluster: c.cluster}).enrol(1)
+	t.Cleanup(c.explain)
 
-	f.enrol(1)
-	t.Cleanup(f.explain)
-	master.Exec("mkdir", "/srv/nas")
-	f.piccolo(master, ok(), "backup target add nas /srv/nas --node board1")
-	f.piccolo(master, ok(), "node drain board1 --yes")
-	f.piccolo(master, ok(), "node drain board2 --yes")
-	laptop(master.Exec("cat", dataDir+"/admin.token"), "$P login "+master.Address()+" --token-file -", ok())
-	laptop(partlyBackedUp, "cat >compose.yaml; mkdir conf; echo deployed >conf/settings", ok())
-	for _, app := range []string{"back", "gone", "blank"} {
-		laptop("", "$P deploy -p "+app, ok("started on board3"))
-		lost.WriteFile(uploadsOf(app)+"/photo", "photo")
-		lost.WriteFile("/srv/piccolo-apps/"+app+"/conf/settings", "written")
+	c.master.Exec("mkdir", "/srv/nas")
+	c.piccolo(c.master, ok(), "backup target add nas /srv/nas --node board1")
+	c.piccolo(c.master, ok(), "node drain board1 --yes")
+	c.piccolo(c.master, ok(), "node drain board2 --yes")
+	c.laptop(c.master.Exec("cat", dataDir+"/admin.token"), "$P login "+c.master.Address()+" --token-file -", ok())
+	c.laptop(file, "cat >compose.yaml; mkdir conf big; echo deployed >conf/settings; "+
+		"head -c 1000000 /dev/urandom >big/blob", ok())
+	for _, app := range apps {
+		c.laptop("", "$P deploy -p "+app, ok("on board3"))
+		c.lost.WriteFile(uploadsOf(app)+"/photo", "photo")
+		c.lost.WriteFile("/srv/piccolo-apps/"+app+"/conf/settings", "written")
 	}
-	f.piccolo(master, ok(), "node resume board2")
-	f.piccolo(master, ok(), "backup now")
-	lost.Sync()
+	c.piccolo(c.master, ok(), "node resume board1")
+	c.piccolo(c.master, ok(), "node resume board2")
+	c.piccolo(c.master, ok(), "backup now")
+	c.lost.Sync()
+	return c
+}
 
-	// The node is lost, and returns after the restore.
-	lose()
-	restore("back")
-	f.shows(master, "status", "back/web is down: its volume back/conf is on board3, which is lost, "+
-		"and its other data is on board2")
-	lost.Start()
-	f.shows(master, "app show back", "back/web is down: .* run `piccolo volume move back/conf board2`")
-	f.piccolo(master, ok("Moved back/conf to board2"), "volume move back/conf board2")
-	wantRunning("back", "written")
+func (c *lossOfData) laptop(stdin, script string, want expectation) {
+	c.t.Helper()
+	c.expectWith(c.Switch(), stdin, want,
+		"env", "HOME="+c.home, "XDG_CONFIG_HOME=", "P="+c.bin, "sh", "-ec", "cd; "+script)
+}
 
-	// The node never returns.
-	lose()
-	restore("gone")
-	f.shows(master, "app show gone", "run `piccolo node rm board3`")
-	f.piccolo(master, ok(), "node rm board3 --yes")
-	f.shows(master, "app show gone", "run `piccolo app start gone --empty` to start with only the project's files")
-	f.piccolo(master, ok(), "app start gone --empty")
-	wantRunning("gone", "deployed")
+func (c *lossOfData) lose() {
+	c.t.Helper()
+	c.lost.PowerCut()
+	c.shows(c.master, "status", "board3 is lost")
+}
 
-	// The user creates the directory by hand.
-	restore("blank")
-	spare.Exec("mkdir", "-p", "/srv/piccolo-apps/blank/conf")
-	f.shows(master, "app show blank", "Running, revision")
-	laptop("", "$P deploy -p blank", ok("conf/settings"))
-	wantRunning("blank", "deployed")
+// promptly runs a command that must not use the two minutes that it would wait for a service to start.
+func (c *lossOfData) promptly(want expectation, words string) {
+	c.t.Helper()
+	c.expect(c.master, want, append([]string{"timeout", "110", "piccolo"}, strings.Fields(words)...)...)
+}
+
+// restorePart restores a volume on board2, although its service has more data on board3.
+func (c *lossOfData) restorePart(volume string) {
+	c.t.Helper()
+	c.promptly(ok("not ready yet"), "volume restore "+volume+" --node board2 --key "+dataDir+"/recovery.key --yes")
+}
+
+// wantRunning expects the app on a board, with its photo and the given settings.
+func (c *lossOfData) wantRunning(app string, on *lab.Board, settings string) {
+	c.t.Helper()
+	c.shows(c.master, "app show "+app, "Running, revision", "web +1 +"+on.Name+" +Healthy")
+	c.expect(on, ok("^"+settings+"\\s*$"), "cat", "/srv/piccolo-apps/"+app+"/conf/settings")
+	c.expect(on, ok("^photo\\s*$"), "cat", uploadsOf(app)+"/photo")
 }
 
 func uploadsOf(app string) string {
 	return "/var/lib/containers/storage/volumes/piccolo-" + app + "-uploads/_data"
+}
+
+func TestHintsWorkAfterAPartialRestore(t *testing.T) {
+	c := startLossOfData(t, partlyBackedUp, "back", "gone", "blank")
+
+	t.Log("the node returns after the restore")
+	c.lose()
+	c.restorePart("back/uploads")
+	c.shows(c.master, "status", "back/web is down: its volume back/conf is on board3, which is lost, "+
+		"and its other data is on board2: bring the node back")
+	c.lost.Start()
+	c.shows(c.master, "app show back", "back/web is down: .* run `piccolo volume move back/conf board2`")
+	c.piccolo(c.master, ok("Moved back/conf to board2"), "volume move back/conf board2")
+	c.wantRunning("back", c.spare, "written")
+
+	t.Log("the node never returns")
+	c.lose()
+	c.restorePart("gone/uploads")
+	c.shows(c.master, "app show gone", "run `piccolo node rm board3`")
+	c.piccolo(c.master, ok(), "node rm board3 --yes")
+	c.shows(c.master, "app show gone", "`piccolo app start gone --empty`, which delivers the project's files")
+	c.piccolo(c.master, ok(), "app start gone --empty")
+	c.wantRunning("gone", c.spare, "deployed")
+
+	t.Log("the user creates the directory by hand")
+	c.restorePart("blank/uploads")
+	c.spare.Exec("mkdir", "-p", "/srv/piccolo-apps/blank/conf")
+	c.shows(c.master, "app show blank", "Running, revision")
+	c.laptop("", "$P deploy -p blank", ok("conf/settings"))
+	c.wantRunning("blank", c.spare, "deployed")
+}
+
+func TestGivingUpDataKeepsTheRestoredVolumes(t *testing.T) {
+	c := startLossOfData(t, manyVolumes, "empty", "nocopy")
+	c.lose()
+	c.piccolo(c.master, ok("`piccolo volume restore --all --key FILE`"), "node rm board3 --yes")
+
+	t.Log("every reason offers the backups that are left")
+	c.shows(c.master, "app show empty", "web .*restore --all", "side .*restore --all")
+	c.restorePart("empty/uploads")
+	c.shows(c.master, "app show empty", "web .*empty/big was on a removed node: .*volume restore empty/shared --key")
+	c.promptly(ok("empty/shared +board2", "nocopy/uploads"), "volume restore --all --node board2 --key "+dataDir+"/recovery.key --yes")
+
+	t.Log("an empty start joins the restored volumes, and a deploy delivers the large directory")
+	c.piccolo(c.master, ok("empty/big starts empty: run `piccolo deploy`"), "app start empty --empty")
+	c.wantRunning("empty", c.spare, "deployed")
+	c.laptop("", "$P deploy -p empty", ok("big/blob"))
+	c.expect(c.spare, ok("^1000000\\s*$"), "stat", "-c", "%s", "/srv/piccolo-apps/empty/big/blob")
+
+	t.Log("a move without copying does not leave the restored volumes behind")
+	c.piccolo(c.master, fails(4, "its current files are on board2", "first run `piccolo volume move nocopy/shared board1`"),
+		"volume move nocopy/big board1 --no-copy --yes")
+	c.promptly(ok("Moved nocopy/.* to board1"), "volume move nocopy/shared board1")
+	c.promptly(ok(), "volume move nocopy/big board1 --no-copy --yes")
+	c.wantRunning("nocopy", c.master, "deployed")
 }

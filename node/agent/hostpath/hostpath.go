@@ -226,9 +226,8 @@ func (p *Paths) check(i workload.Instance, volumes map[string]string) error {
 		case slices.Contains(had, s.key()):
 			return s.gone(p.opts.Host())
 		case i.DataOn != "" && fillsPath(i, s.path): // a directory from mkdir would not get the project's files
-			return missing("%s was on removed node %s: copy it to %s, "+
-				"or run `piccolo app start %s --empty` to start with only the project's files",
-				s.path, i.DataOn, p.opts.Host(), i.App)
+			return missing("%s was on removed node %s: copy it to %s, or %s, which delivers the project's files",
+				s.path, i.DataOn, p.opts.Host(), workload.StartEmptyHint(i.App))
 		case s.volume == "" && i.DataOn != "":
 			return missing("%s was on removed node %s: copy it to %s, or run %s to start with an empty directory",
 				s.path, i.DataOn, p.opts.Host(), sshhint.Command(p.opts.Host(), "mkdir", "-p", s.path))

@@ -184,8 +184,8 @@ func runMove(ctx context.Context, c op.Doer, r struct {
 	consent
 }) (op.Output, error) {
 	if r.NoCopy && r.Node != "" {
-		question := fmt.Sprintf("The services of %s will use the files on %s, which may be old or missing. Continue?",
-			r.Volume, r.Node)
+		question := fmt.Sprintf("%s and all volumes that move with it will have the files on %s, "+
+			"which may be old or missing. Continue?", r.Volume, r.Node)
 		if err := op.TerminalOf(ctx).Confirm(question); err != nil {
 			return op.Output{}, err
 		}

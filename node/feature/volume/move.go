@@ -16,6 +16,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+const nodeHint = "the node must be Ready and satisfy the services' pin, constraints, platform and reservations"
+
 // MoveRequest names a volume and its destination.
 type MoveRequest struct {
 	Volume string `json:"-" path:"volume"`
@@ -98,6 +100,9 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 			return out, err
 		}
 		defer lock.Release()
+		if err := m.checkNoneAbandoned(); err != nil {
+			return out, err
+		}
 		return out, lock.Set(m.to.ID, m.data()...)
 	}
 
@@ -205,7 +210,7 @@ func (m *move) keys() (keys []string) {
 // chooseNodes checks the request against the masters' state, and chooses the nodes.
 func (m *move) chooseNodes(p auth.Principal, r MoveRequest) (err error) {
 	if !r.NoCopy {
-		m.skipArrived(r.Node)
+		m.skipUnmoving(r.Node)
 		if m.from, err = m.places.Where(m.volumes[0].Data); err != nil {
 			return err
 		}
@@ -221,12 +226,11 @@ func (m *move) chooseNodes(p auth.Principal, r MoveRequest) (err error) {
 		candidates = slices.DeleteFunc(candidates, unsuitable)
 	}
 
-	const hint = "the node must be Ready and satisfy the services' pin, constraints, platform and reservations"
 	switch {
 	case r.Node == "" && r.NoCopy:
 		return api.Invalidf("a move without copying requires a node")
 	case r.Node == "" && len(candidates) == 0:
-		return api.Conflictf("no other node can run the services of volume %s", r.Volume).WithHint(hint)
+		return api.Conflictf("no other node can run the services of volume %s", r.Volume).WithHint(nodeHint)
 	case r.Node == "":
 		r.Node = candidates[0]
 	}
@@ -239,28 +243,44 @@ func (m *move) chooseNodes(p auth.Principal, r MoveRequest) (err error) {
 		return cmp.Or[error](m.places.Restarting(m.to.ID),
 			api.Conflictf("node %s cannot run the services of volume %s; its status is %s",
 				m.to.Name, r.Volume, m.to.Status).
-				WithHint(hint))
+				WithHint(nodeHint))
 	}
 	return nil
 }
 
-// skipArrived drops the volumes that only the destination has, unless it has all of them. A service's volumes are on
-// different nodes if some were restored while their node was lost, and that node has returned.
-func (m *move) skipArrived(destination string) {
-	if destination == "" {
-		return
+// skipUnmoving drops the volumes that have nothing to copy, unless that is all of them: those that only the destination
+// has, and those of a removed node. A service's volumes get apart when the user restores only some of them.
+func (m *move) skipUnmoving(destination string) {
+	var to topology.Node
+	if destination != "" {
+		to, _ = m.Cluster.Node(destination) // chooseNodes reports an error
 	}
-	to, err := m.Cluster.Node(destination)
-	if err != nil { // chooseNodes reports it
-		return
+	if !m.places.OnRemovedNode(m.volumes[0]) {
+		m.volumes = slices.DeleteFunc(m.volumes, m.places.OnRemovedNode)
 	}
-	elsewhere := slices.DeleteFunc(slices.Clone(m.volumes), func(v place.Volume) bool {
-		isPlain := v.Protection.Copies == nil
-		return isPlain && slices.Equal(m.places.Nodes(v.Data), []string{to.ID})
+	moving := slices.DeleteFunc(slices.Clone(m.volumes), func(v place.Volume) bool {
+		return v.TiedToNode() && slices.Equal(m.places.Nodes(v.Data), []string{to.ID})
 	})
-	if len(elsewhere) > 0 {
-		m.volumes = elsewhere
+	if len(moving) > 0 {
+		m.volumes = moving
 	}
+}
+
+// checkNoneAbandoned refuses a move without copying that would also replace current files on a third node. The user has
+// agreed to give up the named volume's node, and may not know that another volume is elsewhere.
+func (m *move) checkNoneAbandoned() error {
+	named := m.volumes[0]
+	givenUp := m.places.Nodes(named.Data)
+	for _, v := range m.volumes[1:] {
+		n, err := m.places.Where(v.Data)
+		isCurrent := err == nil && !m.places.OnRemovedNode(v)
+		if isCurrent && n.ID != m.to.ID && !slices.Contains(givenUp, n.ID) {
+			return api.Conflictf("volume %s must be on the same node as %s, and its current files are on %s",
+				v.Ref(), named.Ref(), n.Name).
+				WithHint("choose %s, or first run `piccolo volume move %s %s`", n.Name, v.Ref(), m.to.Name)
+		}
+	}
+	return nil
 }
 
 // candidates returns the nodes that can run the services of a volume, best first.
@@ -338,9 +358,10 @@ func (m *move) checkNodes(ctx context.Context) (total int64, err error) {
 func (m *move) checkReadOnly(ctx context.Context) error {
 	for _, v := range m.volumes {
 		app, _ := m.Cluster.App(v.App) // checked by checkMovable
+		writable := m.colocated(v)     // also has those that need no copy
 		for _, service := range v.Services {
 			for _, path := range hostPaths(app, service) {
-				if slices.ContainsFunc(m.volumes, func(o place.Volume) bool { return within(path, o.Place.Path) }) {
+				if slices.ContainsFunc(writable, func(o place.Volume) bool { return within(path, o.Place.Path) }) {
 					continue
 				}
 				if exists, err := transfer.On(m.Host, m.to.ID).Exists(ctx, transfer.Place{Path: path}); err != nil {

@@ -386,9 +386,9 @@ func (s *server) newVolume(ctx context.Context, node, app, name string,
 	}
 	_, located := s.places.Location(into.Volume)
 	isCopy := func(c VolumeCopy) bool { return c.key == into.Volume }
-	isDefined := func(v place.Volume) bool { return v.Key == into.Volume }
+	isDefined := func(v place.Volume) bool { return v.Key == into.Volume || v.Ref() == app+"/"+name }
 	if exists || located || slices.ContainsFunc(s.copies(), isCopy) || slices.ContainsFunc(s.places.All(), isDefined) {
-		return "", api.Conflictf("volume %s already exists", into.Volume).WithHint("choose another name")
+		return "", api.Conflictf("volume %s/%s already exists", app, name).WithHint("choose another name")
 	}
 
 	staged, err := stage(lock.Context(), into)

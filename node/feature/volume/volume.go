@@ -37,6 +37,7 @@ func serve(h *feature.Host) *server {
 	s.disks = disk.New(h, s.places)
 	h.Admit(s.checkNamesFree)
 	s.adviseOnFullDisks()
+	h.APIHooks.StartEmpty = s.startEmpty
 	h.Cluster.AlsoList(s.protectedVolumes)
 	op.Handle(h.Router, TakeOver, s.takeOver)
 	op.HandleAction(h.Router, Repair, s.repair)

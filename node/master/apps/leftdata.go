@@ -12,6 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
@@ -122,21 +123,44 @@ func (m *Manager) MissingData() []workload.LeftData {
 	})
 }
 
-// withoutRelocated returns left without the volumes whose current files are on a member, as after a move or a restore.
+// withoutRelocated returns s.Left without the data whose current files are on a member, as after a move or a restore.
 // The removed node had only an old copy of those, for which nothing must wait even after the volume is deleted.
-func (m *Manager) withoutRelocated(left []workload.LeftData, homes map[string]workload.Home) []workload.LeftData {
-	isRelocated := func(volume string, _ workload.LeftVolume) bool {
-		home := homes[volume]
+func (m *Manager) withoutRelocated(s placement.Situation) []workload.LeftData {
+	isRelocated := func(key string) bool {
+		home := s.Homes[key]
 		n, exists := m.opts.Nodes.Get(home.Node)
 		isMember := exists && n.Value.Status != topology.StatusTerminating
 		return isMember && home.Wait == "" // during a wait, the files may not have arrived
 	}
-	out := slices.Clone(left)
+	hasAllPaths := func(slot string) bool {
+		keys := writtenPaths(s.Targets, slot)
+		return len(keys) > 0 && !slices.ContainsFunc(keys, func(key string) bool { return !isRelocated(key) })
+	}
+	out := slices.Clone(s.Left)
 	for i := range out {
 		out[i].Volumes = maps.Clone(out[i].Volumes)
-		maps.DeleteFunc(out[i].Volumes, isRelocated)
+		maps.DeleteFunc(out[i].Volumes, func(volume string, _ workload.LeftVolume) bool { return isRelocated(volume) })
+		out[i].Slots = slices.DeleteFunc(slices.Clone(out[i].Slots), hasAllPaths)
 	}
 	return out
+}
+
+// writtenPaths returns the data keys of the host paths that a slot's service writes to.
+func writtenPaths(targets []placement.Target, slot string) (keys []string) {
+	for i := range targets {
+		app := targets[i].Standing()
+		for _, service := range app.Services {
+			if !strings.HasPrefix(slot, workload.SlotName(app.Name, service.Name, "")) {
+				continue
+			}
+			for _, mount := range service.Spec.Mounts {
+				if mount.Type == workload.MountBind && mount.HoldsData() {
+					keys = append(keys, mount.DataKey(app.Name, app.Volumes))
+				}
+			}
+		}
+	}
+	return keys
 }
 
 // keepLeft stores the data that is still missing, as computed from the records up to revision seen. If anything

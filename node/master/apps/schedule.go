@@ -145,7 +145,7 @@ func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 		out.Targets = append(out.Targets, t)
 	}
 	out.Homes = m.Hooks.homes() // after the targets, so that features see at least the same revisions
-	out.Left = m.withoutRelocated(out.Left, out.Homes)
+	out.Left = m.withoutRelocated(out)
 	for _, r := range m.opts.Nodes.All() {
 		n := r.Value
 		plan, _ := m.opts.Plans.Get(n.ID)

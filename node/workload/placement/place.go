@@ -498,8 +498,8 @@ func (p *planner) missingData(q request, homes []home) string {
 		if restore := p.Homes[h.name].Restore; restore != "" {
 			keep += ", " + restore
 		}
-		why := fmt.Sprintf("its volume was on removed node %s: %s, or run `piccolo app start %s --empty`",
-			h.left, keep, q.slot.service.app.Record.Name)
+		why := fmt.Sprintf("its volume was on removed node %s: %s, or %s",
+			h.left, keep, workload.StartEmptyHint(q.slot.service.app.Record.Name))
 		if len(h.copies) > 0 {
 			slices.Sort(h.copies)
 			why += fmt.Sprintf(", which would use a different volume named %s on %s", h.name, andList(h.copies))

@@ -38,9 +38,13 @@ func (p *planner) splitData(q request, homes []home) string {
 	volume := data[at].App + "/" + data[at].Name
 	apart := pieces[other].board
 	if apart.Lost {
+		keep := "bring the node back"
+		if data[at].Protection.Backup.To != "" {
+			keep = "restore that volume too"
+		}
 		return fmt.Sprintf("its volume %s is on %s, which is lost, and its other data is on %s: "+
-			"restore that volume too, or run `piccolo node rm %[2]s` if the node will not return",
-			volume, apart.Node.Name, with.Node.Name)
+			"%s, or run `piccolo node rm %[2]s` if the node will not return",
+			volume, apart.Node.Name, with.Node.Name, keep)
 	}
 	return fmt.Sprintf("its volume %s is on %s, and its other data is on %s: run `piccolo volume move %[1]s %[3]s`",
 		volume, apart.Node.Name, with.Node.Name)

@@ -13,9 +13,11 @@ func TestReasonNamesTheDataThatWasNotRestored(t *testing.T) {
 		name  string
 		mount workload.Mount
 		// moved means that the data had been moved to the lost node.
-		moved bool
+		moved    bool
+		backedUp bool
 	}{
 		{name: "named volume", mount: logs},
+		{name: "volume with backups", mount: logs, backedUp: true},
 		{name: "moved volume", mount: logs, moved: true},
 		{name: "host path", mount: workload.Mount{Type: workload.MountBind, Source: "/srv/logs", Target: "/logs"}},
 	}
@@ -26,6 +28,11 @@ func TestReasonNamesTheDataThatWasNotRestored(t *testing.T) {
 			s.boards["n-3"].Volumes = []string{dbKey}
 			a := shop("v1")
 			a.Services[0].Spec.Mounts = append(a.Services[0].Spec.Mounts, test.mount)
+			keep := "bring the node back"
+			if test.backedUp {
+				a.Protections = map[string]workload.Protection{"logs": {Backup: workload.BackupPolicy{To: "nas"}}}
+				keep = "restore that volume too"
+			}
 			s.deploy(a)
 			s.turns(5)
 			same(t, "at first", s.on("shop", "db"), "1@board3")
@@ -44,7 +51,7 @@ func TestReasonNamesTheDataThatWasNotRestored(t *testing.T) {
 				s.homes["piccolo-shop-logs"] = workload.Home{Node: "n-3"}
 			}
 			wantReason("its volume shop/logs is on board3, which is lost, and its other data is on board2: " +
-				"restore that volume too, or run `piccolo node rm board3` if the node will not return")
+				keep + ", or run `piccolo node rm board3` if the node will not return")
 
 			s.back("n-3", false)
 			wantReason("its volume shop/logs is on board3, and its other data is on board2: " +

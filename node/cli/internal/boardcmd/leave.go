@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/feature/volume"
+	volumeplace "piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/topology"
 )
@@ -182,6 +183,9 @@ func (a *Commands) VolumesOn(ctx context.Context, conn *client.HTTP, n topology.
 				restores = append(restores, hint)
 			}
 		}
+	}
+	if len(restores) > 1 {
+		restores = []string{volumeplace.RestoreAllHint}
 	}
 	return awaitedVolumes(names, restores) + display.Sanitize(warning), nil
 }

@@ -139,40 +139,35 @@ func (s *Service) mayBecomeReady(i workload.InstanceStatus) bool {
 
 // lacksData reports whether an instance needs a volume that is on a lost or removed node.
 func (s *Service) lacksData(i workload.InstanceStatus) bool {
+	refusedByNode := i.Node != "" && i.State == workload.StatePending && i.ReasonCode != workload.ReasonPlanPending
 	for _, v := range s.All() {
 		mounted := v.App == i.App && slices.Contains(v.Services, i.Service)
-		tiedToNode := v.Protection.Copies == nil && !v.Remote && !v.Place.Definition.Floating
-		if mounted && tiedToNode && (s.isStranded(v) || s.wasLeft(v, i)) {
+		if !mounted || !v.TiedToNode() {
+			continue
+		}
+		_, located := s.Location(v.Key)
+		mayHaveReturned := v.Path != "" && !located && !refusedByNode
+		if s.onLostNodes(v) || s.OnRemovedNode(v) && !mayHaveReturned {
 			return true
 		}
 	}
 	return false
 }
 
-// isStranded reports whether all nodes that have a volume are removed, or lost and not expected back.
-func (s *Service) isStranded(v Volume) bool {
-	mayServe := func(id string) bool {
+// onLostNodes reports whether all members that have a volume are lost, and not expected back.
+func (s *Service) onLostNodes(v Volume) bool {
+	lost := false
+	for _, id := range s.Nodes(v.Data) {
 		n, err := s.h.Cluster.Node(id)
-		return err == nil && (!n.Lost() || s.Restarting(id) != nil)
-	}
-	nodes := s.Nodes(v.Data)
-	return len(nodes) > 0 && !slices.ContainsFunc(nodes, mayServe)
-}
-
-// wasLeft reports whether an instance waits for a volume that has not returned from a removed node.
-func (s *Service) wasLeft(v Volume, i workload.InstanceStatus) bool {
-	if _, restored := s.Location(v.Key); restored {
-		return false
-	}
-	// Only the instance's new node knows whether it has a host path.
-	refusedByNode := i.Node != "" && i.State == workload.StatePending && i.ReasonCode != workload.ReasonPlanPending
-	return slices.ContainsFunc(s.h.MissingData(), func(left workload.LeftData) bool {
-		if v.Path != "" {
-			return refusedByNode && slices.Contains(left.Slots, workload.SlotName(i.App, i.Service, i.Slot))
+		if err != nil { // removed
+			continue
 		}
-		_, isLeft := left.Volumes[v.Key]
-		return isLeft
-	})
+		if !n.Lost() || s.Restarting(id) != nil {
+			return false
+		}
+		lost = true
+	}
+	return lost
 }
 
 // recordedNode returns the ID of the node to which the masters have assigned a volume, or "".

@@ -36,6 +36,11 @@ type Volume struct {
 // Ref returns the volume's name on the command line.
 func (v Volume) Ref() string { return v.App + "/" + v.Name }
 
+// TiedToNode reports whether the volume's services must run on the one node that has its files.
+func (v Volume) TiedToNode() bool {
+	return v.Protection.Copies == nil && !v.Remote && !v.Place.Definition.Floating
+}
+
 // Location records the node that has the current files of a volume.
 type Location struct {
 	// Key is that of workload.Data. Path is set for a bind mount.
@@ -156,18 +161,17 @@ func (s *Service) homes() map[string]workload.Home {
 	}
 	if missing := len(s.h.MissingData()) > 0; missing || len(homes) > 0 {
 		nodes := s.h.Cluster.Nodes()
-		for _, v := range s.All() {
+		all := s.All()
+		restoreHints := s.restoreHints(all)
+		for _, v := range all {
 			home, ok := homes[v.Key]
-			// The files of such a volume no longer tie it to a node.
-			if v.Protection.Copies != nil || v.Remote || v.Place.Definition.Floating {
+			if !v.TiedToNode() {
 				delete(homes, v.Key)
 			} else if ok && !slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.ID == home.Node }) {
-				home.Wait = fmt.Sprintf("volume %s was on a removed node: "+
-					"%s, or run `piccolo volume move %[1]s NODE --no-copy`",
-					v.Ref(), cmp.Or(s.RestoreHint(v.Data), "restore it"))
+				home.Wait = removedReason(v, restoreHints[v.App])
 				homes[v.Key] = home
 			} else if missing && !ok {
-				homes[v.Key] = workload.Home{Restore: s.RestoreHint(v.Data)}
+				homes[v.Key] = workload.Home{Restore: restoreHints[v.App]}
 			}
 		}
 	}
@@ -277,6 +281,7 @@ func (s *Service) Nodes(d workload.Data) []string {
 
 // Where returns the only node that has the data. It fails if there is none or several, or if that node is lost.
 func (s *Service) Where(d workload.Data) (topology.Node, error) {
+	ref := strings.TrimPrefix(d.App+"/"+d.Name, "/") // a leftover has no app
 	var nodes []topology.Node
 	var names []string
 	for _, id := range s.Nodes(d) {
@@ -287,12 +292,12 @@ func (s *Service) Where(d workload.Data) (topology.Node, error) {
 	}
 	switch {
 	case len(nodes) == 0:
-		return topology.Node{}, api.NotFoundf("no node has volume %s/%s", d.App, d.Name)
+		return topology.Node{}, api.NotFoundf("no node has the current files of volume %s", ref)
 	case len(nodes) > 1:
-		return topology.Node{}, api.Conflictf("volume %s/%s has separate files on several nodes: %s",
-			d.App, d.Name, strings.Join(names, ", "))
+		return topology.Node{}, api.Conflictf("volume %s has separate files on several nodes: %s",
+			ref, strings.Join(names, ", "))
 	case nodes[0].Lost():
-		lost := api.Unavailablef("volume %s/%s is on node %s, which is lost", d.App, d.Name, names[0])
+		lost := api.Unavailablef("volume %s is on node %s, which is lost", ref, names[0])
 		return nodes[0], cmp.Or[error](s.Restarting(nodes[0].ID), lost)
 	}
 	return nodes[0], nil
