@@ -23,7 +23,7 @@ func TestSlowHeadIsCut(t *testing.T) {
 	c := start(t)
 	s, err := rest.New(rest.Options{Handler: c.Handler(), Listen: "127.0.0.1:0", TLS: c.Main.ServerTLS()})
 	must(t, err)
-	s.SetHeaderTimeout(100 * time.Millisecond)
+	s.SetHeaderTimeout(2 * time.Second) // it also limits the TLS handshake, which must succeed on a busy machine
 	run(t, s)
 	conn := rawTLS(t, c, s)
 	_, _ = io.WriteString(conn, "GET /healthz HTTP/1.1\r\nHost: x\r\nX-Slow: ")
