@@ -12,7 +12,7 @@ import (
 // RestoreAllHint is the advice for several missing volumes that have backups.
 const RestoreAllHint = "restore the backups with `piccolo volume restore --all --key FILE`"
 
-// missing is the state that tells which volumes were on removed nodes.
+// missing is a snapshot of the records that identify the volumes of removed nodes.
 type missing struct {
 	*Service
 	nodes []topology.Node
@@ -24,7 +24,7 @@ func (s *Service) missing() missing {
 }
 
 // OnRemovedNode reports whether the current files of a volume were on a removed node, and the user has neither restored
-// them nor given them up. For a host path that was never moved, only a service's new node can tell whether it has
+// them nor given them up. For a host path that was never moved, only a service's new node can check whether it has
 // returned, so the result is true until that service runs.
 func (s *Service) OnRemovedNode(v Volume) bool { return s.missing().has(v) }
 
