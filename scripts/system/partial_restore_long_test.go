@@ -163,6 +163,10 @@ func TestGivingUpDataKeepsTheRestoredVolumes(t *testing.T) {
 	c.laptop("", "$P deploy -p empty", ok("big/blob"))
 	c.expect(c.spare, ok("^1000000\\s*$"), "stat", "-c", "%s", "/srv/piccolo-apps/empty/big/blob")
 
+	t.Log("a restored copy cannot hide behind the name of a project directory")
+	c.piccolo(c.master, fails(4, "volume empty/conf already exists"),
+		"volume restore empty/uploads --as conf --key "+dataDir+"/recovery.key --yes")
+
 	t.Log("a move without copying does not leave the restored volumes behind")
 	c.piccolo(c.master, fails(4, "its current files are on board2", "first run `piccolo volume move nocopy/shared board1`"),
 		"volume move nocopy/big board1 --no-copy --yes")

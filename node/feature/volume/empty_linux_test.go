@@ -43,7 +43,9 @@ func TestEmptyStartOfAMovedVolumeAvoidsItsOldCopy(t *testing.T) {
 
 	setSpare(topology.StatusReady)
 	runtest.Until(t, "the node is Ready", func() bool { return spare.Record().Status == topology.StatusReady })
-	_, err = api.StartApp.Call(t.Context(), admin, start)
+	_, err = api.StartApp.Call(t.Context(), c.As(auth.RoleOperator, "blog"), start)
+	c.WantError(err, api.KindDenied, "only for blog")
+	_, err = api.StartApp.Call(t.Context(), c.As(auth.RoleOperator, "shop"), start)
 	c.Must(err)
 	c.wantRunning(spare)
 }
