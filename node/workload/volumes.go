@@ -177,6 +177,11 @@ type LeftVolume struct {
 // SlotName returns the cluster-wide name of a slot.
 func SlotName(app, service, slot string) string { return app + "/" + service + "/" + slot }
 
+// IsSlotOf reports whether a SlotName belongs to the given service.
+func IsSlotOf(name, app, service string) bool {
+	return strings.HasPrefix(name, SlotName(app, service, ""))
+}
+
 // NodeVolumes lists the names of the volumes on a node.
 type NodeVolumes struct {
 	Node topology.Node

@@ -225,7 +225,7 @@ func (p *Paths) check(i workload.Instance, volumes map[string]string) error {
 			p.addFound(&found, s, path, table)
 		case slices.Contains(had, s.key()):
 			return s.gone(p.opts.Host())
-		case i.DataOn != "" && fillsPath(i, s.path): // a directory from mkdir would not get the project's files
+		case i.DataOn != "" && fillsPath(i, s.path): // a directory from mkdir would stay empty until the next deploy
 			return missing("%s was on removed node %s: copy it to %s, or %s, which delivers the project's files",
 				s.path, i.DataOn, p.opts.Host(), workload.StartEmptyHint(i.App))
 		case s.volume == "" && i.DataOn != "":

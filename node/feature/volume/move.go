@@ -249,7 +249,7 @@ func (m *move) chooseNodes(p auth.Principal, r MoveRequest) (err error) {
 }
 
 // skipUnmoving drops the volumes that have nothing to copy, unless that is all of them: those that only the destination
-// has, and those of a removed node. A service's volumes get apart when the user restores only some of them.
+// has, and those of a removed node. A partial restore leaves a service's volumes on different nodes.
 func (m *move) skipUnmoving(destination string) {
 	var to topology.Node
 	if destination != "" {

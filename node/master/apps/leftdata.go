@@ -150,7 +150,7 @@ func writtenPaths(targets []placement.Target, slot string) (keys []string) {
 	for i := range targets {
 		app := targets[i].Standing()
 		for _, service := range app.Services {
-			if !strings.HasPrefix(slot, workload.SlotName(app.Name, service.Name, "")) {
+			if !workload.IsSlotOf(slot, app.Name, service.Name) {
 				continue
 			}
 			for _, mount := range service.Spec.Mounts {

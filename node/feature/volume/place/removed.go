@@ -3,7 +3,6 @@ package place
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -49,7 +48,7 @@ func (m missing) remains(id string) bool {
 func (m missing) wasLeft(v Volume) bool {
 	mountsVolume := func(slot string) bool {
 		return slices.ContainsFunc(v.Services, func(service string) bool {
-			return strings.HasPrefix(slot, workload.SlotName(v.App, service, ""))
+			return workload.IsSlotOf(slot, v.App, service)
 		})
 	}
 	return slices.ContainsFunc(m.left, func(left workload.LeftData) bool {
