@@ -152,9 +152,11 @@ func TestGivingUpDataKeepsTheRestoredVolumes(t *testing.T) {
 	c.piccolo(c.master, ok("`piccolo volume restore --all --key FILE`"), "node rm board3 --yes")
 
 	t.Log("every reason offers the backups that are left")
-	c.shows(c.master, "app show empty", "web .*restore --all", "side .*restore --all")
+	c.shows(c.master, "app show empty",
+		"web .*restore empty/shared --key.*restore empty/uploads --key",
+		"side .*restore empty/shared --key.*restore empty/uploads --key")
 	c.restorePart("empty/uploads")
-	c.shows(c.master, "app show empty", "web .*empty/big was on a removed node: .*volume restore empty/shared --key")
+	c.shows(c.master, "app show empty", "web .*empty/big was on a removed node: .*restore empty/shared --key FILE`, or give up")
 	c.promptly(ok("empty/shared +board2", "nocopy/uploads"), "volume restore --all --node board2 --key "+dataDir+"/recovery.key --yes")
 
 	t.Log("an empty start joins the restored volumes, and a deploy delivers the large directory")
@@ -173,4 +175,26 @@ func TestGivingUpDataKeepsTheRestoredVolumes(t *testing.T) {
 	c.promptly(ok("Moved nocopy/.* to board1"), "volume move nocopy/shared board1")
 	c.promptly(ok(), "volume move nocopy/big board1 --no-copy --yes")
 	c.wantRunning("nocopy", c.master, "deployed")
+}
+
+func TestRemovedBoardBringsItsDataBack(t *testing.T) {
+	c := startLossOfData(t, manyVolumes, "shop")
+	c.lost.WriteFile(uploadsOf("shop")+"/latest", "written after the backup")
+	c.lost.Sync()
+	c.lose()
+	c.piccolo(c.master, ok(), "node rm board3 --yes")
+	c.restorePart("shop/uploads")
+
+	c.lost.Start()
+	c.lost.Do("systemctl", "is-system-running", "--wait")
+	c.lost.Exec("sh", "-ec", "systemctl stop piccolo; piccolo reset --yes")
+	c.lost.Exec(strings.Fields(c.master.Exec("piccolo", "token", "create"))[:5]...)
+	c.states(ready, isReady, c.lost)
+
+	c.shows(c.master, "app show shop", "if that board has joined again, .* `piccolo volume move shop/big NODE --no-copy`")
+	c.piccolo(c.master, fails(4, "`piccolo volume move shop/uploads board3`; to use what board3 has instead, add --no-copy"),
+		"volume move shop/big board3 --no-copy --yes")
+	c.promptly(ok(), "volume move shop/uploads board3 --no-copy --yes")
+	c.wantRunning("shop", c.lost, "written")
+	c.expect(c.lost, ok("after the backup"), "cat", uploadsOf("shop")+"/latest")
 }

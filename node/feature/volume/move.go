@@ -277,7 +277,8 @@ func (m *move) checkNoneAbandoned() error {
 		if isCurrent && n.ID != m.to.ID && !slices.Contains(givenUp, n.ID) {
 			return api.Conflictf("volume %s must be on the same node as %s, and its current files are on %s",
 				v.Ref(), named.Ref(), n.Name).
-				WithHint("choose %s, or first run `piccolo volume move %s %s`", n.Name, v.Ref(), m.to.Name)
+				WithHint("to keep those files, first run `piccolo volume move %s %s`; "+
+					"to use what %[2]s has instead, add --no-copy to that command", v.Ref(), m.to.Name)
 		}
 	}
 	return nil

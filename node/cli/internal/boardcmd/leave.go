@@ -20,7 +20,6 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/feature/volume"
-	volumeplace "piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/topology"
 )
@@ -185,7 +184,7 @@ func (a *Commands) VolumesOn(ctx context.Context, conn *client.HTTP, n topology.
 		}
 	}
 	if len(restores) > 1 {
-		restores = []string{volumeplace.RestoreAllHint}
+		restores = []string{"restore the backups with `piccolo volume restore --all --key FILE`"}
 	}
 	return awaitedVolumes(names, restores) + display.Sanitize(warning), nil
 }

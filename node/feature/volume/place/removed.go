@@ -8,9 +8,6 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// RestoreAllHint is the advice for several missing volumes that have backups.
-const RestoreAllHint = "restore the backups with `piccolo volume restore --all --key FILE`"
-
 // missing is a snapshot of the records that identify the volumes of removed nodes.
 type missing struct {
 	*Service
@@ -80,23 +77,21 @@ func (s *Service) restoreHints(all []Volume) map[string]string {
 		if !m.has(v) {
 			continue
 		}
-		switch hint := s.RestoreHint(v.Data); {
-		case hint == "":
-		case hints[v.App] == "":
-			hints[v.App] = hint
-		default:
-			hints[v.App] = RestoreAllHint
+		hint := s.RestoreHint(v.Data)
+		if hint != "" && hints[v.App] != "" {
+			hints[v.App] += " and "
 		}
+		hints[v.App] += hint
 	}
 	return hints
 }
 
 // removedReason explains why the services of a volume wait, if its Location is a removed node.
 func removedReason(v Volume, restoreHint string) string {
+	choices := workload.StartEmptyHint(v.App)
 	if restoreHint != "" {
-		restoreHint += ", "
+		choices = restoreHint + ", or " + choices
 	}
-	return fmt.Sprintf("volume %s was on a removed node: "+
-		"%suse a copy that a node still has with `piccolo volume move %[1]s NODE --no-copy`, or %[3]s",
-		v.Ref(), restoreHint, workload.StartEmptyHint(v.App))
+	return fmt.Sprintf("volume %s was on a removed node: if that board has joined again, or another has an old copy, "+
+		"use its files with `piccolo volume move %[1]s NODE --no-copy`; otherwise, %s", v.Ref(), choices)
 }
