@@ -138,6 +138,47 @@ func TestRemovedAppKeepsItsCopies(t *testing.T) {
 	})
 }
 
+// A volume's Location lists its plain files from before it got copies.
+func TestDeletedVolumeReturnsAfterItsFormerNodeIsRemoved(t *testing.T) {
+	c, writer, replica := startProtected(t)
+	admin := c.As(auth.RoleAdmin)
+	former := writer
+	if former.Node == c.Main {
+		former = replica
+	}
+	data := workload.Data{Key: podmanName, Volume: podmanName}
+	deploy := func() error {
+		app := protectedApp("shop", 1, workload.Protection{Copies: new(0), Size: 64 << 20})
+		_, err := api.DeployApp.Call(t.Context(), admin, api.DeployRequest{Name: "shop", App: app})
+		return err
+	}
+	c.Must(c.server.places.Set(t.Context(), former.ID, data))
+	_, err := api.RemoveApp.Call(t.Context(), admin, "shop")
+	c.Must(err)
+	former.Lose()
+	_, err = api.RemoveNode.Call(t.Context(), admin, former.ID)
+	c.Must(err)
+	runtest.Until(t, "the node is removed", func() bool { return len(c.server.Cluster.Nodes()) == 2 })
+	c.awaitDisk("on a member", func(r disk.Record) bool { return r.Writer != former.ID })
+
+	runtest.Eventually(t, "the volume is deleted", func() string { // refused until the writer has unmounted it
+		if _, err := Remove.Call(t.Context(), admin, RemoveRequest{Volume: ref}); err != nil {
+			return err.Error()
+		}
+		return ""
+	})
+	if l, located := c.server.places.Location(podmanName); located {
+		t.Errorf("the deleted volume still has the location %+v", l)
+	}
+
+	// An earlier release, or an interrupted removal, has left the record behind.
+	c.Must(c.server.places.Set(t.Context(), former.ID, data))
+	c.WantError(deploy(), api.KindConflict, "was on a removed node")
+	_, err = Remove.Call(t.Context(), admin, RemoveRequest{Volume: ref})
+	c.Must(err)
+	c.Must(deploy())
+}
+
 // TestRestoreWaitsForARestartingCopy checks that a restore is repeated instead of using only the other nodes' history.
 func TestRestoreWaitsForARestartingCopy(t *testing.T) {
 	c, _, replica := startProtected(t)

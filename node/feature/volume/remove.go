@@ -52,11 +52,37 @@ var Remove = op.Op[RemoveRequest, Removed]{
 	},
 }
 
-// remove serves Remove. It removes a protected volume from its disk first, and then deletes the plain copies.
+// remove serves Remove. Deleting a whole volume also ends the wait for its files on a removed node, which would
+// otherwise hold up a new volume of the same name.
 func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) (Removed, error) {
 	if v, ok := s.anonymous.Find(r.Volume); ok {
 		return s.removeAnonymous(ctx, v, r)
 	}
+	if r.Old || r.Node != "" {
+		return s.removeFiles(ctx, r)
+	}
+
+	_, keyOnDisk, _ := s.diskOf(r.Volume) // empty for a plain volume
+	out, err := s.removeFiles(ctx, r)
+	if err != nil && api.Classify(err).Kind != api.KindNotFound {
+		return out, err
+	}
+	app, name, _ := strings.Cut(r.Volume, "/")
+	keys := []string{
+		keyOnDisk,
+		r.Volume,
+		workload.VolumeName(app, name, workload.Volume{}),
+		app + ":" + workload.OwnPath(app, name),
+	}
+	forgotten, forgetErr := s.places.ForgetRemoved(ctx, keys)
+	if forgotten || forgetErr != nil {
+		return out, forgetErr
+	}
+	return out, err
+}
+
+// removeFiles removes a protected volume from its disk first, and then deletes the plain copies.
+func (s *server) removeFiles(ctx context.Context, r RemoveRequest) (Removed, error) {
 	out := Removed{Nodes: []string{}}
 	d, key, isProtected := s.diskOf(r.Volume)
 	for _, c := range s.withLeftovers(r.Volume) {

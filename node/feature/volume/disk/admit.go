@@ -288,7 +288,14 @@ func (s *Service) anonymousVolumeNode(g group) string {
 // plainDataNode returns the ID of the node that may have plain data, or "" if none does. It fails if the data was on a
 // removed node, because the protected volume would silently start empty.
 func (s *Service) plainDataNode(app workload.App, d workload.Data) (string, error) {
-	if _, located := s.places.Location(d.Key); !located {
+	l, located := s.places.Location(d.Key)
+	isItsNode := func(n topology.Node) bool { return n.ID == l.Node }
+	if located && !slices.ContainsFunc(s.h.Cluster.Nodes(), isItsNode) {
+		return "", api.Conflictf("volume %s/%s was on a removed node", d.App, d.Name).
+			WithHint("restore it before you add copies, or give it up with `piccolo app start %s --empty`; "+
+				"if the app was removed, run `piccolo volume rm %[1]s/%s` instead", d.App, d.Name)
+	}
+	if !located {
 		for _, removed := range s.h.MissingData() {
 			_, had := removed.Volumes[d.Volume]
 			hadFirstSlot := func(name string) bool {

@@ -1,9 +1,11 @@
 package place
 
 import (
+	"context"
 	"fmt"
 	"slices"
 
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -66,6 +68,28 @@ func (m missing) inUse(v Volume) bool {
 		waitsForPath := v.Path != "" && i.Container == ""
 		return !waitsForPath
 	})
+}
+
+// ForgetRemoved deletes those Locations of the keys that name a removed node, unless an app still has the volume.
+// It reports whether there were any.
+func (s *Service) ForgetRemoved(ctx context.Context, keys []string) (forgotten bool, err error) {
+	m := s.missing()
+	for _, key := range keys {
+		r, located := s.locations.Get(recordKey(key))
+		if !located || m.remains(r.Value.Node) {
+			continue
+		}
+		isDefined := slices.ContainsFunc(s.All(), func(v Volume) bool { return v.Key == key })
+		hasOldCopies := slices.ContainsFunc(r.Value.Old, m.remains)
+		if isDefined || hasOldCopies {
+			continue
+		}
+		if err := records.Commit(ctx, s.locations.Delete(r.Key, r.Revision)); err != nil {
+			return forgotten, err
+		}
+		forgotten = true
+	}
+	return forgotten, nil
 }
 
 // restoreHints returns, by app, how to restore its volumes from removed nodes. Each waiting service shows the hint for
