@@ -616,8 +616,18 @@ func (s *Service) startApp(ctx context.Context, p auth.Principal, r StartRequest
 	if err != nil {
 		return d, err
 	}
+	gaveUp := missed || reassigned
+	if gaveUp { // a new generation keeps the client from taking an earlier status for the result
+		_, err = s.edit(ctx, r.App, func(record *workload.AppRecord, _ workload.Rollout, _ workload.App) error {
+			record.Generation++
+			return nil
+		})
+		if err != nil {
+			return d, err
+		}
+	}
 	d, err = s.setStopped(ctx, r.App, nil, false)
-	d.Changed = d.Changed || missed || reassigned
+	d.Changed = d.Changed || gaveUp
 	d.Notes = append(d.Notes, notes...)
 	return d, err
 }

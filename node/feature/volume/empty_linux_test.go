@@ -45,7 +45,12 @@ func TestEmptyStartOfAMovedVolumeAvoidsItsOldCopy(t *testing.T) {
 	runtest.Until(t, "the node is Ready", func() bool { return spare.Record().Status == topology.StatusReady })
 	_, err = api.StartApp.Call(t.Context(), c.As(auth.RoleOperator, "blog"), start)
 	c.WantError(err, api.KindDenied, "only for blog")
-	_, err = api.StartApp.Call(t.Context(), c.As(auth.RoleOperator, "shop"), start)
+	before, _, _ := c.server.Rollout("shop")
+	started, err := api.StartApp.Call(t.Context(), c.As(auth.RoleOperator, "shop"), start)
 	c.Must(err)
+	if started.Generation <= before.Generation {
+		t.Errorf("generation = %d, want more than %d, so that the client ignores the status from before the start",
+			started.Generation, before.Generation)
+	}
 	c.wantRunning(spare)
 }
