@@ -56,6 +56,36 @@ func TestChangedNetworkIsRecreated(t *testing.T) {
 	})
 }
 
+// A board that joins its cluster again has its earlier containers, and may get their instances one plan after another.
+func TestReturningInstanceLeavesAnOutdatedNetwork(t *testing.T) {
+	run(t, func(r *rig) {
+		on := func(service string, n workload.Network) workload.Instance {
+			return instance(service, func(i *workload.Instance) {
+				i.App = "shop"
+				i.Networks = map[string]workload.Network{"net": n}
+				i.Spec.Networks = []workload.NetworkUse{{Name: "net"}}
+			})
+		}
+		before := workload.Network{}
+		now := workload.Network{IPv6: true}
+		r.applyPlan(on("web", before), on("db", before))
+		r.after(time.Minute)
+
+		r.stop()
+		r.start()
+		r.Apply([]workload.Instance{on("db", now)}, true)
+		r.after(time.Second)
+		r.applyPlan(on("web", now), on("db", now))
+		r.after(5 * time.Minute)
+
+		r.want("web", workload.StateRunning, "")
+		r.want("db", workload.StateRunning, "")
+		if got := r.engine.networks["piccolo-shop-net"]; !got.IPv6 {
+			t.Errorf("the network is still %+v, want it with IPv6", got)
+		}
+	})
+}
+
 // TestExternalNetworkStays: the app that made a network is gone, and another one that joins it
 // has no container for a while.
 func TestExternalNetworkStays(t *testing.T) {

@@ -67,6 +67,16 @@ func (w *Runner) redefineNetworks() {
 	maps.Copy(w.compared, redefined)
 }
 
+// forgetComparisons makes compareNetworks check the networks of instances that have taken over existing containers. An
+// earlier comparison has not marked those, so they would keep an outdated network from being replaced.
+func (w *Runner) forgetComparisons(adopted []workload.Instance) {
+	for _, i := range adopted {
+		for name := range usedNetworks(i) {
+			delete(w.compared, i.App+"/"+name)
+		}
+	}
+}
+
 // clusterAddresses returns the instance's sorted addresses on the cluster network.
 func clusterAddresses(i workload.Instance) (out []string) {
 	for _, use := range i.Spec.Networks {

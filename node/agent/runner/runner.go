@@ -480,9 +480,13 @@ func (w *Runner) plan(instances []workload.Instance) {
 	}
 	w.planned = true
 	wanted := map[string]bool{}
+	var adopted []workload.Instance
 	for _, i := range instances {
 		wanted[i.ID] = true
 		u := w.unit(i.ID)
+		if u.want == nil && u.ctr != nil {
+			adopted = append(adopted, i)
+		}
 		if u.want == nil || u.want.DataOn != i.DataOn || !maps.Equal(u.want.Homes, i.Homes) {
 			u.missingAt = -1 // force a new path check
 		}
@@ -500,6 +504,7 @@ func (w *Runner) plan(instances []workload.Instance) {
 		}
 	}
 	w.redefineNetworks()
+	w.forgetComparisons(adopted)
 }
 
 // unit returns the unit for id, creating it if necessary.
