@@ -19,7 +19,7 @@ import (
 
 // sourceVersion is the version of the release. Builds of all other commits append their commit to it; see
 // docs/dev/releasing.md.
-const sourceVersion = "1.0.0"
+const sourceVersion = "1.1.0"
 
 // archivedCommit begins with a commit and its Unix time if the source comes from `git archive`.
 //

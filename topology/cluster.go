@@ -250,8 +250,8 @@ func (d *Duration) UnmarshalJSON(b []byte) error {
 }
 
 // Format is the version of the stored and exchanged data that this binary supports. Each node reports its own format.
-// Formats 0 (which reports none) to 4 are released. See docs/dev/testing.md for when to increase it.
-const Format = 5
+// Formats 0 (which reports none) to 5 are released. See docs/dev/testing.md for when to increase it.
+const Format = 6
 
 // ErrOutdated matches any [OutdatedError].
 var ErrOutdated = errors.New("not supported by an older version of piccolo")
