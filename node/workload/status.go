@@ -50,7 +50,7 @@ type AppStatus struct {
 	ReasonMarks Marks `json:"reason_marks,omitempty"`
 	// Down reports that every service is down, except for jobs that have completed.
 	Down bool `json:"down,omitempty"`
-	// Failing reports that the app has an AppDown alert although its instances are ready now, as between two crashes.
+	// Failing reports that the app's instances are ready now, but that one is crashing or the app has an AppDown alert.
 	Failing bool `json:"failing,omitempty"`
 	// Unreachable describes the services that cannot reach a service that they refer to.
 	Unreachable []string `json:"unreachable,omitempty"`
@@ -74,6 +74,8 @@ type ServiceStatus struct {
 	Wanted int `json:"wanted"`
 	Runs   int `json:"running"`
 	Good   int `json:"good"`
+	// Crashing counts the instances in Good that have crashed repeatedly, and have not run steadily since.
+	Crashing int `json:"crashing,omitempty"`
 	// Down is a sentence that names the service and the cause. It is set while no instance is ready.
 	Down string `json:"down,omitempty"`
 	// DownCode identifies the cause for programs.
@@ -198,12 +200,15 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 		}
 		serving = serving || d.Down == "" && d.Wanted > completed
 		d.Good = min(d.Good, d.Wanted) // an update may briefly run extra instances
+		d.Crashing = min(d.Crashing, d.Good)
 		good += d.Good
 		wanted += d.Wanted
 		s.Services = append(s.Services, d)
 	}
 	lean.SortFunc(s.Services, func(a, b ServiceStatus) int { return cmp.Compare(a.Name, b.Name) })
 	s.State = stateOf(record, rollout, wanted-good, unhealthy)
+	crashing := slices.ContainsFunc(s.Services, func(d ServiceStatus) bool { return d.Crashing > 0 })
+	s.Failing = crashing && s.State == AppRunning
 	s.Log = rollout.Log
 	down := outages(s)
 	why := rollout.Why()
@@ -245,6 +250,8 @@ func countInstances(
 			d.Good++
 			if !i.State.Runs() {
 				completed++
+			} else if i.crashing() {
+				d.Crashing++
 			}
 		case !i.onTheWay() && !i.replaced(service, instances):
 			stuck++
@@ -301,6 +308,12 @@ func (i InstanceStatus) Good(s Service) bool {
 func (i InstanceStatus) Ready() bool {
 	return i.State == StateHealthy || i.State == StateIdle || i.State == StateRunning && !i.Checked(nil)
 }
+
+// loopCrashes is the number of consecutive crashes that make a crash loop.
+const loopCrashes = 2
+
+// crashing reports whether the instance is in a crash loop. Failures alone would also count failed pulls.
+func (i InstanceStatus) crashing() bool { return min(i.Failures, i.Restarts) >= loopCrashes }
 
 // replaced reports whether the instance has stopped, and another one in its slot is ready.
 func (i InstanceStatus) replaced(s Service, instances []InstanceStatus) bool {

@@ -41,6 +41,28 @@ func TestInstanceKeptStoppedDegradesItsApp(t *testing.T) {
 	}
 }
 
+func TestAppIsFailingBetweenTwoCrashes(t *testing.T) {
+	shown := workload.App{Services: []workload.Service{{Name: "web", Replicas: 1}}}
+	rollout := workload.Rollout{Revision: 1, State: workload.RolloutDone, Good: 1}
+	for name, c := range map[string]struct {
+		failures, restarts int
+		word               string
+		crashing           int
+	}{
+		"one crash":          {1, 1, "Running", 0},
+		"crash loop":         {2, 2, "Failing", 1},
+		"steady since":       {0, 9, "Running", 0},
+		"after failed pulls": {5, 0, "Running", 0},
+	} {
+		got := workload.Describe(workload.AppRecord{Name: "shop", Revision: 1}, shown, rollout, []workload.InstanceStatus{
+			{Service: "web", State: workload.StateHealthy, Node: "n-1", Failures: c.failures, Restarts: c.restarts},
+		})
+		if crashing := got.Services[0].Crashing; got.Word() != c.word || crashing != c.crashing {
+			t.Errorf("%s: got %s with %d crashing, want %s with %d", name, got.Word(), crashing, c.word, c.crashing)
+		}
+	}
+}
+
 // A job that a drain has moved stays on its old node for a moment. That must not end the wait for another service.
 func TestMovingJobDoesNotDegradeItsApp(t *testing.T) {
 	shown := workload.App{Services: []workload.Service{{Name: "db", Replicas: 1}, {Name: "job", Replicas: 1}}}

@@ -405,7 +405,10 @@ func (m *Manager) describe(record workload.AppRecord, instances []workload.Insta
 	s.CreatedAt = wanted.Value.CreatedAt
 	s.By = wanted.Value.By
 	s.Verdict = m.verdict(record, rollout.Value, s, instances)
-	if s.Failing = s.State == workload.AppRunning && m.opts.Failing != nil && m.opts.Failing(s.Name); s.Failing {
+	if s.State == workload.AppRunning && m.opts.Failing != nil && m.opts.Failing(s.Name) {
+		s.Failing = true
+	}
+	if s.Failing {
 		s.SetWhy(workload.Say("an instance has failed repeatedly, and has not run steadily since"))
 	}
 	if shown != record.Revision {
