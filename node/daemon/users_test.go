@@ -62,7 +62,7 @@ func TestEveryRouteEnforcesEveryRole(t *testing.T) {
 		"oa": "PUT /apps/{app}, DELETE /apps/{app}, POST /apps/{app}/rollback, POST /apps/{app}/scale, POST /apps/{app}/pull, POST /apps/{app}/restart, POST /apps/{app}/stop, POST /apps/{app}/start, " +
 			"POST /apps/{app}/shown-notes, " +
 			"POST /apps/{app}/rules/{service}/{name}/run, PUT /apps/{app}/signals/{name}, GET /apps/{app}/previous-logs, " +
-			"GET /apps/{app}/config, GET /apps/{app}/compose, GET /apps/{app}/project, POST /apps/{app}/rollback-with-data, POST /restores, POST /volumes/{volume}/snapshots/{name}, DELETE /volumes/{volume}/snapshots/{name}, " +
+			"GET /apps/{app}/config, GET /apps/{app}/compose, GET /apps/{app}/project, GET /apps/{app}/project/diff, POST /apps/{app}/rollback-with-data, POST /restores, POST /volumes/{volume}/snapshots/{name}, DELETE /volumes/{volume}/snapshots/{name}, " +
 			"POST /apps/{app}/paths/{name}/comparison, POST /volumes/{volume}/move, PUT /secrets/{name}, DELETE /secrets/{name}, PUT /configs/{name}, DELETE /configs/{name}, GET /logs, DELETE /alerts/{id}, POST /alerts/{id}/ack, POST /silences",
 		"": "POST /admins, DELETE /admins/{id}, POST /upgrade/keys, DELETE /upgrade/keys/{id}, POST /nodes/{id}/storage/missing, POST /self/leave, POST /self/rules/run, GET /self/recovery, POST /self/recovery",
 	} {

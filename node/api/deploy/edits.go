@@ -96,6 +96,36 @@ func (e Edits) Show(summary []workload.Difference) []workload.Difference {
 	return named
 }
 
+// ChangedFile is a text file that differs between two versions of a project.
+type ChangedFile struct {
+	Path string `json:"path"`
+	// Change is "added", "removed" or "edited".
+	Change string `json:"change"`
+	// Lines has the hunks of a unified diff for an edited file. It may be truncated.
+	Lines string `json:"lines,omitempty"`
+}
+
+// Files returns the text files that differ, sorted by path. Like Show, it has lines only for files that both have.
+func (e Edits) Files() []ChangedFile {
+	files := []ChangedFile{}
+	room := maxPlanLines
+	for _, name := range e.editedTexts() {
+		before, hadText := e.Before[name]
+		after, hasText := e.After[name]
+		switch {
+		case !hadText:
+			files = append(files, ChangedFile{Path: name, Change: "added"})
+		case !hasText:
+			files = append(files, ChangedFile{Path: name, Change: "removed"})
+		default:
+			lines := changedLines(before, after, min(room, maxFileLines))
+			room = max(0, room-len(lines))
+			files = append(files, ChangedFile{Path: name, Change: "edited", Lines: strings.Join(lines, "\n")})
+		}
+	}
+	return files
+}
+
 // editedTexts returns the text files that are added, changed or removed, sorted.
 func (e Edits) editedTexts() []string {
 	all := map[string]string{}

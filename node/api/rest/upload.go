@@ -89,6 +89,9 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 		}
 	}
 	out.Deployment, err = api.DeployApp.Run(c.Context(), h.opts.Service.Router, c.principal, request)
+	if q.DryRun && err == nil {
+		err = h.compareWithRunning(c, q, &read)
+	}
 	if q.DryRun {
 		read.describeFiles(&out, deliveries, changes)
 	}

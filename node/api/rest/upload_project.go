@@ -58,6 +58,17 @@ func (h *Handler) uploadRequest(c call, q uploadQuery, kept *deploy.KeptProject)
 	}, nil
 }
 
+// compareWithRunning replaces the project on which an edit is based with that of the running revision. A plan shows
+// what the deploy changes, even if the user has edited a failed or an earlier revision.
+func (h *Handler) compareWithRunning(c call, q uploadQuery, read *parsedUpload) (err error) {
+	if q.Revision == 0 {
+		return nil
+	}
+	running := api.AppConfigQuery{App: q.Name}
+	read.kept, err = deploy.GetProject.Run(c.Context(), h.opts.Service.Router, c.principal, running)
+	return err
+}
+
 // undone returns the warnings about changes that a folder, which is not based on the kept project, undoes.
 func (u parsedUpload) undone(q uploadQuery) []string {
 	if q.Project != "" || q.IfRevision != 0 {

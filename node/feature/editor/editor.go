@@ -32,6 +32,7 @@ var GetFile = op.Op[api.AppConfigQuery, EditableFile]{
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
 	op.Handle(h.Router, deploy.GetProject, server{h}.project)
+	op.Handle(h.Router, DiffProject, server{h}.diff)
 	getFile := func(ctx context.Context, p auth.Principal, q api.AppConfigQuery) (EditableFile, error) {
 		config, err := api.GetAppConfig.Run(ctx, h.Router, p, q)
 		out := EditableFile{config, "generated"}

@@ -153,6 +153,7 @@ func Load(ctx context.Context, o Options) (Result, error) {
 			p.checkRules()
 		}
 	}
+	p.warnOverridden()
 	if len(p.errors) > 0 {
 		return Result{Warnings: tidy(p.warnings)}, &Error{Findings: tidy(p.errors)}
 	}
