@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -22,6 +23,7 @@ import (
 	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/log"
+	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 
@@ -37,6 +39,9 @@ type browser struct {
 	url   string
 	width int64
 	dark  bool
+	// questions counts how often the browser has asked before leaving a page. It then leaves, unless stays is set.
+	questions atomic.Int32
+	stays     atomic.Bool
 
 	mu      sync.Mutex
 	errors  []string
@@ -103,10 +108,18 @@ func (b *browser) part(c *cluster, name string, run func(*cluster, *browser)) {
 	})
 }
 
-// record keeps the errors of the browser's console.
+// record keeps the errors of the browser's console, and answers its questions.
 func (b *browser) record(event any) {
 	var text string
 	switch e := event.(type) {
+	case *page.EventJavascriptDialogOpening:
+		if e.Type != "beforeunload" {
+			text = "a script opened a dialog: " + e.Message
+		}
+		go func() { // a listener must not wait for the browser
+			_, _ = call(b, page.HandleJavaScriptDialog, page.HandleJavaScriptDialogParams{Accept: !b.stays.Load()})
+			b.questions.Add(1)
+		}()
 	case *runtime.EventExceptionThrown:
 		text = describe(e.ExceptionDetails)
 	case *runtime.EventConsoleAPICalled:
