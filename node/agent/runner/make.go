@@ -219,6 +219,7 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 		return "", err
 	}
 	spec.Labels[workload.LabelHash] = i.Spec.Hash()
+	spec.Labels[workload.LabelWrites] = i.Writes().Label()
 	if i.Service == "" {
 		spec.Labels[labelOneOff] = w.id
 	}

@@ -20,7 +20,7 @@ func (w *Runner) blockedBy(u *unit) workload.Text {
 			continue
 		}
 		if u.ctr != nil || !w.mayFinishRun(o) {
-			if why := collision(u.want, o); why != noReason {
+			if why := w.conflict(u.want, o); why != noReason {
 				return why
 			}
 		}
@@ -271,8 +271,8 @@ func (w *Runner) dependencyCycle() bool {
 	return some
 }
 
-// successor returns the planned replacement for u if it cannot start yet, and the unit that blocks it. Otherwise both
-// are nil. The old instance keeps running while its replacement is blocked.
+// successor returns the planned replacement for u, or the heir of its data, if that cannot start yet, and the unit that
+// blocks it. Otherwise both are nil. The old instance keeps running while its replacement is blocked.
 func (w *Runner) successor(u *unit) (next, lacks *unit) {
 	i := u.instance()
 	for _, o := range w.order {
@@ -280,7 +280,8 @@ func (w *Runner) successor(u *unit) (next, lacks *unit) {
 			continue
 		}
 		sameSlot := o.want.App == i.App && o.want.Service == i.Service && o.want.Slot == i.Slot
-		if !sameSlot || u.predates(o) {
+		replaces := sameSlot && !u.predates(o)
+		if !replaces && !w.isHeir(o, u) {
 			continue
 		}
 		lacks = w.startBlocker(o, map[*unit]bool{})
@@ -325,7 +326,7 @@ func (w *Runner) contended(u, next *unit) bool {
 			return false
 		}
 		readyToStart := o.fetched && o.want.Hold == "" && !o.settled() && w.mayNotRun(o) == noReason
-		return readyToStart && collision(o.want, u) != noReason
+		return readyToStart && w.conflict(o.want, u) != noReason
 	})
 }
 

@@ -180,9 +180,9 @@ func (p *planner) remove(it *item, why string) {
 
 // release removes an instance without replacing it. An exclusive instance stays in the plan, stopped, until it has
 // definitely exited. Otherwise its slot could be filled elsewhere while it still runs. So does a job that has moved,
-// because a run may have begun since the last report.
+// because a run may have begun since the last report, and an instance whose node cannot hand over its data in order.
 func (p *planner) release(it *item, why string) {
-	needsConfirmation := (it.Exclusive && !it.board.Released) || it.movedJob()
+	needsConfirmation := (it.Exclusive && !it.board.Released) || it.movedJob() || it.mustConfirmHandover()
 	if needsConfirmation && !it.stopConfirmed() {
 		it.stopping = why
 		return

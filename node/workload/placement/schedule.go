@@ -33,10 +33,12 @@ func (s Situation) plan() *planner {
 	}
 	for _, a := range p.apps {
 		p.update(a)
+		p.handOver(a)
 	}
 	for _, a := range p.apps {
 		p.finish(a)
 	}
+	p.findHandovers()
 	p.keepPaths()
 	for _, b := range p.boards {
 		p.stopBoundLast(b)
@@ -62,6 +64,8 @@ type planner struct {
 	leftSlots   map[string]string
 	// protected holds the keys of the data that should have copies.
 	protected map[string]bool
+	// handingOver lists the instances that may still write to data that their service has given up.
+	handingOver []*item
 	// groups caches spread.group by label.
 	groups map[string][]int
 	// changes counts placements and removals. A failed search is not repeated until it increases.
@@ -348,6 +352,7 @@ func (p *planner) result() Schedule {
 			i.Finish = it.awaited || it.stopping != "" && it.activeJob()
 			i.StopMark = it.stopMark(i.Stopped, i.Finish)
 			i.Hold, i.NoWait = p.startOrder(it)
+			i.Hold = cmp.Or(i.Hold, p.holdForHandover(it))
 			i.Awaits = it.awaits()
 			i.Missing = it.missing()
 			i.DataOn = p.leftSlots[it.slot.key()]

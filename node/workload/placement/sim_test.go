@@ -251,9 +251,12 @@ func (b *simBoard) grace() time.Duration {
 	return longest
 }
 
-// inTheWay: a container of the slot that is to go is still there.
+// inTheWay: a container that is to go is still there, of the slot or, from format 6 on, with the same data.
 func (b *simBoard) inTheWay(i workload.Instance) bool {
 	for _, c := range b.runs {
+		if c.ending && b.Node.Format >= 6 && c.Service != i.Service && c.Writes().Overlaps(i.Writes()) {
+			return true
+		}
 		if c.ending && c.App == i.App && c.Service == i.Service && c.Slot == i.Slot {
 			return true
 		}

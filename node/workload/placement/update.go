@@ -210,6 +210,12 @@ func (p *planner) replace(old *item, b *budget) {
 	sl := old.slot
 	s := old.slot.service
 	of := s.app.def
+	if old.mustConfirmHandover() && !old.stopConfirmed() {
+		if old.Instance.Stopped || b.reserve(old, true) {
+			old.stopping = "it hands over its data"
+		}
+		return
+	}
 	better := cmp.Or(p.nodeWithMorePeers(old), p.nodeForRestart(old))
 	if better != nil && !s.def.IsJob() { // a move would end the job's run
 		if b.reserve(old, false) {
