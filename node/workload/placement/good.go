@@ -132,8 +132,7 @@ func (p *planner) failed(it *item) workload.Text {
 		return describeStatus(st)
 	case it.idle() || it.board.Node.Status != topology.StatusReady || it.serves():
 		return workload.Text{}
-	case it.unhealthyInOutage(): // it still fails if it keeps restarting, or at its timeout
-	case st.State == workload.StateFailed, st.State == workload.StateUnhealthy:
+	case st.State == workload.StateFailed: // an unhealthy instance may only be slow, and has until its timeout
 		return describeStatus(st)
 	case st.State == workload.StateBackOff:
 		cannotCreate := st.Container == "" && st.Failures >= createFailures
@@ -149,12 +148,6 @@ func (p *planner) failed(it *item) workload.Text {
 		return workload.Text{}
 	}
 	return workload.Say("not ready after "+topology.Roughly(it.readyTimeout())+": ", describeStatus(st))
-}
-
-// unhealthyInOutage reports whether an instance of an update may be unhealthy only because a dependency is down.
-func (it *item) unhealthyInOutage() bool {
-	updating := it.want && it.slot.service.app.rollout.State == workload.RolloutUpdating
-	return updating && it.status.State == workload.StateUnhealthy && len(it.dependenciesDown()) > 0
 }
 
 func (it *item) crashesInDrain() bool {

@@ -44,7 +44,7 @@ func TestUpdateWaitsForTheEffectiveHealthCheck(t *testing.T) {
 			s.deploy(app("web", service("front", "v1", 1)))
 			s.turns(8)
 			s.deploy(app("web", service("front", c.image, 1, func(s *workload.Service) { s.Spec.Health = c.health })))
-			s.servingTurns(t, slowCheck+20, 1)
+			s.servingTurns(t, slowCheck+50, 1)
 			if r := s.rollouts["web"]; r.State != c.want {
 				t.Errorf("rollout = %+v, want state %v", r, c.want)
 			}

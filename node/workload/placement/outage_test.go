@@ -6,16 +6,17 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestUnhealthyClientOfALostDependency: the loss of the database's node says nothing about the client's new revision,
-// but the update must still end.
-func TestUnhealthyClientOfALostDependency(t *testing.T) {
+// TestUnhealthyInstanceHasUntilItsTimeout: a new instance may only be slow, or lack its database, but the update must
+// still end.
+func TestUnhealthyInstanceHasUntilItsTimeout(t *testing.T) {
 	for name, c := range map[string]struct {
 		lost bool
 		// turns is how long the new instance is unhealthy.
 		turns int
 		want  workload.RolloutState
 	}{
-		"no outage":    {false, 3, workload.RolloutRolledBack},
+		"slow start":   {false, 20, workload.RolloutDone},
+		"never ready":  {false, 200, workload.RolloutRolledBack},
 		"short outage": {true, 3, workload.RolloutDone},
 		"long outage":  {true, 200, workload.RolloutRolledBack},
 	} {
