@@ -56,6 +56,9 @@ func examine(dir string, sealer *Sealer) error {
 		return fmt.Errorf("database %s: records failed the integrity check: %s: %w",
 			dbPath(dir), namesOf(db.broken), ErrDamaged)
 	}
+	if err := inspectVersion(dir, db, log); err != nil {
+		return err
+	}
 	if err := prepare(dir, log); err != nil {
 		return explain(fmt.Errorf("prepare %s: %w", dir, err), ErrAccess)
 	}

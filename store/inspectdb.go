@@ -36,6 +36,7 @@ type dbState struct {
 	history  int    // number of record versions, including old ones
 	live     int    // number of records that are not deleted
 	members  []memberState
+	versions []string // the etcd versions of the storage format and of the cluster, if recorded
 	broken   []string // keys of live records that fail the integrity check
 	foreign  int      // number of live records sealed with a key that the Sealer lacks
 }
@@ -138,6 +139,7 @@ func (r *dbReader) read(tx *bolt.Tx) error {
 		read func(*bolt.Bucket) error
 	}{
 		{schema.Meta.Name(), r.meta},
+		{schema.Cluster.Name(), r.cluster},
 		{schema.Members.Name(), r.members},
 		{schema.Lease.Name(), r.leases},
 		{schema.Key.Name(), r.records},
@@ -205,12 +207,18 @@ func (r *dbReader) meta(b *bolt.Bucket) error {
 		}
 		*field.value = binary.BigEndian.Uint64(v)
 	}
+	r.state.versions = append(r.state.versions, string(b.Get(schema.MetaStorageVersionName)))
 	for _, name := range [][]byte{schema.ScheduledCompactKeyName, schema.FinishedCompactKeyName} {
 		if v := b.Get(name); v != nil {
 			// Include the compacted revision, because the latest write may have been a delete.
 			r.state.revision = max(r.state.revision, mvcc.BytesToRev(v).Main)
 		}
 	}
+	return nil
+}
+
+func (r *dbReader) cluster(b *bolt.Bucket) error {
+	r.state.versions = append(r.state.versions, string(b.Get(schema.ClusterClusterVersionKeyName)))
 	return nil
 }
 
