@@ -99,8 +99,11 @@ func (p *pod) security(own field, out doc) {
 	out.put("read_only", own.flag("readOnlyRootFilesystem"))
 	out.put("cap_add", own.get("capabilities", "add").texts())
 	out.put("cap_drop", own.get("capabilities", "drop").texts())
-	if own.get("allowPrivilegeEscalation").set() && !own.flag("allowPrivilegeEscalation") {
-		out.add("security_opt", "no-new-privileges")
+	// With no-new-privileges, crun stacks its own AppArmor profile on the container's, which then denies signals between
+	// the container's processes. A converted file must run on any node, so the option is left to the user.
+	if escalation := own.get("allowPrivilegeEscalation"); escalation.set() && !own.flag("allowPrivilegeEscalation") {
+		escalation.note("is not enforced, so setuid programs work; add `security_opt: [no-new-privileges]` " +
+			"unless a node has AppArmor 4, as on Debian 13 and Ubuntu, where that option blocks signals")
 	}
 }
 
