@@ -97,6 +97,18 @@ func (s *Service) RecordSignIn(ctx context.Context, p auth.Principal) {
 	s.record(p, s.entry(ctx, p, "", "sign in", p.User()), nil)
 }
 
+// SignOuts remembers the console sessions that were ended before they expired.
+type SignOuts interface {
+	// End ends a session on all masters. After an error it has ended only on this master, which keeps trying.
+	End(ctx context.Context, user, id string, expiry time.Time) error
+	Ended(ctx context.Context, user, id string, expiry time.Time) (bool, error)
+}
+
+// RecordSignOut records that p signed out of the console.
+func (s *Service) RecordSignOut(ctx context.Context, p auth.Principal) {
+	s.record(p, s.entry(ctx, p, "", "sign out", p.User()), nil)
+}
+
 // UploadDeployment is the result of deploying an uploaded Compose file, or of a dry run.
 type UploadDeployment struct {
 	// App is the app name.

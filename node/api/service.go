@@ -68,6 +68,7 @@ type Hooks struct {
 	// MarkSilenced sets the reason on each alert whose notifications are suppressed.
 	MarkSilenced func([]workload.Alert)
 	Children     Children
+	SignOuts     SignOuts
 	// OldCopies returns Status.OldCopies for all apps.
 	OldCopies func() []string
 	// Forecast sets Status.Forecast and Status.Unprotected.

@@ -9,6 +9,7 @@ import (
 	"mime/multipart"
 	"net/http"
 	"net/http/cookiejar"
+	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -119,15 +120,13 @@ func TestConsoleSessionIsValidUntilRevoked(t *testing.T) {
 	}
 	moved := newBrowser(t)
 	moved.expect(200, "anna", first, "POST", sessionPath, `{"ticket":"`+session.Ticket+`"}`)
-	moved.expect(204, "", first, "DELETE", sessionPath, "")
-	moved.expect(401, "", first, "GET", sessionPath, "")
 
 	const proxy = "https://piccolo.example.org"
 	for _, n := range []*nodetest.Node{sub, first} {
 		b.expect(403, "trusted_origins", n, "DELETE", sessionPath, "", "Origin", proxy)
 	}
 	configure(t, first, func(c *topology.Config) { c.TrustedOrigins = proxy + "/" })
-	moved.expect(204, "", first, "DELETE", sessionPath, "", "Origin", proxy)
+	stranger.expect(204, "", first, "DELETE", sessionPath, "", "Origin", proxy)
 
 	_, err := first.API().AddUser(bounded(t), api.UserRequest{Name: "ben", Rights: auth.Rights{Role: auth.RoleOperator}})
 	ok(t, err)
@@ -143,6 +142,62 @@ func TestConsoleSessionIsValidUntilRevoked(t *testing.T) {
 	moved.expect(200, "ben", sub, "GET", sessionPath, "")
 	first.Kill()
 	moved.expect(503, "cannot reach a master", sub, "GET", "/ui/", "")
+}
+
+// stolen returns a browser with a copy of the cookie and the proof that b has for a node.
+func (b browser) stolen(n *nodetest.Node) browser {
+	b.t.Helper()
+	origin, err := url.Parse(originOf(n))
+	ok(b.t, err)
+	thief := newBrowser(b.t)
+	thief.Jar.SetCookies(origin, b.Jar.Cookies(origin))
+	*thief.proof = *b.proof
+	return thief
+}
+
+func TestSignOutEndsTheSessionOnAllMasters(t *testing.T) {
+	runtest.Slow(t)
+	const ended = "its user has signed out"
+	c := nodetest.New(t, 1)
+	first, second := c.Master(), c.AddMaster("second")
+	waitState(t, second, second, topology.StatusReady)
+	b, key := signedIn(t, c, first, "anna", auth.Rights{Role: auth.RoleViewer})
+	phone, moved, thief := newBrowser(t), newBrowser(t), b.stolen(first)
+	phone.expect(200, "anna", first, "POST", sessionPath, `{"token":"`+key.Token+`"}`)
+	var session api.ConsoleSession
+	ok(t, json.Unmarshal([]byte(thief.expect(200, "anna", second, "GET", sessionPath, "")), &session))
+	ticket := `{"ticket":"` + session.Ticket + `"}`
+	moved.expect(200, "anna", second, "POST", sessionPath, ticket)
+	watch, err := http.NewRequestWithContext(bounded(t), "GET", originOf(second)+"/api/v1/watch?proof="+*thief.proof, nil)
+	ok(t, err)
+	stream, err := thief.Do(watch)
+	ok(t, err)
+	defer stream.Body.Close()
+
+	b.expect(204, "", first, "DELETE", sessionPath, "")
+	for _, n := range []*nodetest.Node{first, second} {
+		for _, b := range []browser{thief, moved} {
+			b.expect(401, ended, n, "GET", "/api/v1/nodes", "")
+		}
+		newBrowser(t).expect(401, ended, n, "POST", sessionPath, ticket)
+		phone.expect(200, "anna", n, "GET", sessionPath, "")
+	}
+	if text, err := io.ReadAll(stream.Body); err != nil || !strings.Contains(string(text), ended) {
+		t.Errorf("the open stream ended with %v: %s", err, text[max(0, len(text)-300):])
+	}
+
+	t.Log("without a quorum, the session ends on one master at once, and on the other when that is back")
+	thief = phone.stolen(first)
+	first.Kill()
+	phone.expect(503, "ended only on second so far", second, "DELETE", sessionPath, "")
+	thief.expect(401, ended, second, "GET", sessionPath, "")
+	first.Restart()
+	eventually(t, "the first master refuses the session", func() error {
+		if answer := thief.ask(first, "GET", sessionPath, ""); !strings.Contains(answer, ended) {
+			return fmt.Errorf("got %.200s", answer)
+		}
+		return nil
+	})
 }
 
 // TestSubLeavesItsPortToContainers: an app that had the port before there was a console keeps it.

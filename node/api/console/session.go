@@ -26,6 +26,9 @@ const (
 	clockSlack = 5 * time.Minute
 	// cookieLifetime is longer than a session, so that an expired session can be distinguished from none.
 	cookieLifetime = 7 * 24 * time.Hour
+	// The contexts differ from those before format 6, so that a master that ignores sign-outs shares no session with
+	// one that applies them.
+	cookieContext, ticketContext = "revocable cookie", "revocable ticket"
 )
 
 // Sealer encrypts with a key shared by all masters. Open fails if the context differs from the one passed to Seal.
@@ -34,11 +37,13 @@ type Sealer interface {
 	Open(context, sealed []byte) ([]byte, error)
 }
 
-// Session is a credential that a browser holds for a limited time. The server stores nothing and checks the credential
-// on each request, so revoking the credential ends the session.
+// Session is a credential that a browser holds for a limited time. The server checks on each request that the
+// credential is valid and that the user has not signed out.
 type Session struct {
-	Bearer auth.Secret
-	Until  time.Time
+	// ID is the same on all masters to which the session has moved. User is the name of its user or key.
+	ID, User string
+	Bearer   auth.Secret
+	Until    time.Time
 	// Proof is the value that a request must carry in addition to the cookie.
 	Proof string
 }
@@ -57,6 +62,8 @@ type Sessions struct {
 
 // sealed is the content of a cookie or ticket. Times are Unix seconds.
 type sealed struct {
+	ID     string `json:"i"`
+	User   string `json:"n"`
 	Bearer string `json:"b"`
 	At     int64  `json:"a"`
 	Until  int64  `json:"u"`
@@ -65,7 +72,7 @@ type sealed struct {
 
 // Cookie returns the cookie that stores s in a browser.
 func (k Sessions) Cookie(s Session) *http.Cookie {
-	return cookie(k.seal("cookie", s), int(cookieLifetime.Seconds()))
+	return cookie(k.seal(cookieContext, s), int(cookieLifetime.Seconds()))
 }
 
 // NoCookie returns a cookie that deletes the session cookie.
@@ -84,20 +91,21 @@ func cookie(value string, maxAge int) *http.Cookie {
 }
 
 // Ticket returns a value that a page can present to another master to get a cookie for the same session.
-func (k Sessions) Ticket(s Session) string { return k.seal("ticket", s) }
+func (k Sessions) Ticket(s Session) string { return k.seal(ticketContext, s) }
 
 // OpenCookie returns the session in a cookie value. It fails if the session has expired.
 func (k Sessions) OpenCookie(value string) (Session, error) {
-	return k.open("cookie", value, auth.SessionLifetime)
+	return k.open(cookieContext, value, auth.SessionLifetime)
 }
 
 // OpenTicket returns the session in a ticket. It fails if the session or the ticket has expired.
 func (k Sessions) OpenTicket(ticket string) (Session, error) {
-	return k.open("ticket", ticket, TicketLifetime)
+	return k.open(ticketContext, ticket, TicketLifetime)
 }
 
 func (k Sessions) seal(context string, s Session) string {
-	plain, _ := json.Marshal(sealed{s.Bearer.Reveal(), k.Now().Unix(), s.Until.Unix(), s.Proof}) // cannot fail
+	content := sealed{s.ID, s.User, s.Bearer.Reveal(), k.Now().Unix(), s.Until.Unix(), s.Proof}
+	plain, _ := json.Marshal(content) // cannot fail
 	return base64.RawURLEncoding.EncodeToString(k.Sealer.Seal([]byte(context), plain))
 }
 
@@ -108,7 +116,7 @@ func (k Sessions) open(context, text string, lifetime time.Duration) (Session, e
 		b, err = k.Sealer.Open([]byte(context), b)
 	}
 	if err != nil || json.Unmarshal(b, &s) != nil {
-		return Session{}, Ended("the session is not valid for this cluster", "sign in again")
+		return Session{}, Ended("the session is not valid for this cluster or this version of Piccolo", "sign in again")
 	}
 	now := k.Now()
 	at := time.Unix(s.At, 0)
@@ -123,7 +131,7 @@ func (k Sessions) open(context, text string, lifetime time.Duration) (Session, e
 	case now.After(at.Add(lifetime)):
 		return Session{}, Ended("the session was not transferred to this master in time", ClockHint(now))
 	}
-	return Session{auth.Secret(s.Bearer), until, s.Proof}, nil
+	return Session{s.ID, s.User, auth.Secret(s.Bearer), until, s.Proof}, nil
 }
 
 // ClockHint returns the hint for an expiry that may have been caused by a wrong clock.

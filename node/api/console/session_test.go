@@ -26,7 +26,7 @@ func TestExpiredOrInvalidSessionsAreRejected(t *testing.T) {
 	}
 	began := time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 	after := func(d time.Duration) Sessions { return Sessions{derived, func() time.Time { return began.Add(d) }} }
-	s := Session{"a token", began.Add(auth.SessionLifetime), "proof"}
+	s := Session{"id", "anna", "a token", began.Add(auth.SessionLifetime), "proof"}
 	cookie, ticket := after(0).Cookie(s).Value, after(0).Ticket(s)
 	for name, x := range map[string]struct {
 		open       func(string) (Session, error)
@@ -39,6 +39,7 @@ func TestExpiredOrInvalidSessionsAreRejected(t *testing.T) {
 		"an old cookie":         {after(12 * time.Hour).OpenCookie, cookie, "clock reads 2026-03-02 00:00 UTC"},
 		"an old ticket":         {after(4 * time.Minute).OpenTicket, ticket, "not transferred to this master in time"},
 		"a ticket for a cookie": {after(0).OpenCookie, ticket, "not valid for this cluster"},
+		"a cookie of format 5":  {after(0).OpenCookie, after(0).seal("cookie", s), "this version of Piccolo"},
 		"a part":                {after(0).OpenCookie, cookie[:len(cookie)-4], "not valid for this cluster"},
 		"the store's own key":   {Sessions{own, after(0).Now}.OpenCookie, cookie, "not valid for this cluster"},
 	} {

@@ -61,6 +61,9 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 		}
 	}()
 	c.Request = c.WithContext(ctx)
+	if session != nil { // the leader gets only the credential, so it would not notice a sign-out
+		go h.whileAllowed(ctx, *c, func(auth.Principal) error { return nil }, func() {}, func(error) { cancel() })
+	}
 	relay(*c, leader.Via, func(r *httputil.ProxyRequest) {
 		r.SetURL(&url.URL{Scheme: "https", Host: leader.Address})
 		// Restore the header in case "Connection: Authorization" removed it. Without it, the leader would treat the

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -43,7 +44,7 @@ func (h *Handler) session(r *http.Request) (*console.Session, error) {
 	return &s, nil
 }
 
-// holder authenticates the credential in s and returns its principal.
+// holder authenticates the credential in s and returns its principal. It fails if the user has signed out.
 func (h *Handler) holder(r *http.Request, s console.Session) (auth.Principal, error) {
 	p, err := h.opts.Authenticate(api.WithOrigin(r.Context(), h.origin(r)), s.Bearer.Reveal())
 	switch {
@@ -52,6 +53,12 @@ func (h *Handler) holder(r *http.Request, s console.Session) (auth.Principal, er
 	case errors.Is(err, auth.ErrUnauthenticated):
 		return p, console.Ended("the session has ended: its token or user was removed, or the password was changed",
 			"sign in again")
+	case err != nil:
+		return p, err
+	}
+	ended, err := h.opts.Service.Hooks.SignOuts.Ended(r.Context(), p.User(), s.ID, s.Until)
+	if ended {
+		return auth.Principal{}, console.Ended("the session has ended: its user has signed out", "sign in again")
 	}
 	return p, err
 }
@@ -73,6 +80,8 @@ func (h *Handler) openSession(c call, r api.ConsoleSignIn) error {
 	if c.principal, err = h.holder(c.Request, s); err != nil {
 		return err
 	}
+	s.ID = cmp.Or(s.ID, rand.Text()) // a ticket has one
+	s.User = c.principal.User()
 	s.Proof = rand.Text()
 	http.SetCookie(c.w, h.sessions().Cookie(s))
 	return h.answerSession(c, &s)
@@ -140,7 +149,8 @@ func (h *Handler) answerSession(c call, s *console.Session) error {
 	return answer(c, out, err)
 }
 
-// closeConsoleSession removes the cookie. It needs no authentication, so that it also works for an expired session.
+// closeConsoleSession ends the session on all masters, and removes the cookie. It needs no authentication, so that it
+// also works for an expired session.
 var closeConsoleSession = op.Op[op.None, op.None]{
 	ID: "closeConsoleSession", Route: "DELETE " + console.SessionPath, Summary: "sign out of the console",
 	ServedBy: op.AnyNode, Flags: op.Public | op.NoWait, Audit: op.Unaudited[op.None],
@@ -148,6 +158,24 @@ var closeConsoleSession = op.Op[op.None, op.None]{
 
 func (h *Handler) closeSession(c call, _ op.None) error {
 	http.SetCookie(c.w, console.NoCookie())
+	s, _ := h.session(c.Request) // nil if it is not valid anyway
+	if s == nil {
+		return noContent(c, nil)
+	}
+	service := h.opts.Service
+	p, err := h.holder(c.Request, *s)
+	if errors.Is(err, auth.ErrUnauthenticated) { // it has already ended
+		return noContent(c, nil)
+	}
+	if err == nil {
+		defer service.RecordSignOut(c.Context(), p)
+	}
+	if err := service.Hooks.SignOuts.End(c.Context(), s.User, s.ID, s.Until); err != nil {
+		node := service.Self.Status().Name
+		return api.Unavailablef("the session has ended only on %s so far: %s", node, api.Classify(err).Message).
+			WithHint("it ends everywhere when the cluster accepts changes again; "+
+				"if %s restarts before that, change the password or remove the key", node)
+	}
 	return noContent(c, nil)
 }
 

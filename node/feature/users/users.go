@@ -90,6 +90,7 @@ func Serve(h *feature.Host) {
 	op.HandleAction(h.Router, api.RemoveKey, m.removeKey)
 	op.Handle(h.Router, api.SignIn, m.signIn)
 	m.trackUse()
+	serveSignOuts(h)
 	h.Hooks.CheckKey = m.checkKey
 	h.Hooks.CheckSession = m.checkSession
 }
