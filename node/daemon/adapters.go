@@ -66,8 +66,8 @@ func (n failoverNode) CompareClocks(link *client.Agent, s workload.Standing) {
 	n.d.checkPeerClock(link, s)
 }
 
-func (n failoverNode) Log(kind, message string) {
-	n.d.publisher().Log(workload.Event{Kind: kind, Node: n.d.m.Name, Message: message})
+func (n failoverNode) Log(kind string, severity workload.Severity, message string) {
+	n.d.publisher().Log(workload.Event{Kind: kind, Node: n.d.m.Name, Severity: severity, Message: message})
 }
 
 func (n failoverNode) MastersSeen() []string {

@@ -120,6 +120,8 @@ func (m *Master) alertChanged(id string, old, new *workload.Alert) {
 	}
 	m.opts.Publisher.Publish("alert", id, *new)
 	if old == nil {
-		m.log(workload.Event{Kind: "Alert", Node: new.NodeName, Message: new.Message, Marks: new.MessageMarks})
+		m.log(workload.Event{
+			Kind: "Alert", Node: new.NodeName, Severity: new.Severity, Message: new.Message, Marks: new.MessageMarks,
+		})
 	}
 }

@@ -64,7 +64,7 @@ func (o *leaderTerm) keepEpoch(ctx context.Context) error {
 	}
 	o.m.opts.Logger.Warn("new epoch started", "epoch", e.Number, "reason", e.Reason)
 	o.m.log(workload.Event{
-		Kind: "EpochBegan", Node: o.m.nodes.NameOf(e.By),
+		Kind: "EpochBegan", Node: o.m.nodes.NameOf(e.By), Severity: workload.SeverityWarning,
 		Message: fmt.Sprintf("epoch %s started: %s", e, e.Reason),
 	})
 	return nil

@@ -340,7 +340,11 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 			message += ": " + new.Reasons.String()
 		}
 		m.opts.Logger.Info("node state changed", "node", new.Name, "state", message)
-		m.log(workload.Event{Kind: "NodeStatus", Node: new.Name, Message: message})
+		event := workload.Event{Kind: "NodeStatus", Node: new.Name, Message: message}
+		if new.Status == topology.StatusNotReady {
+			event.Severity = workload.SeverityError
+		}
+		m.log(event)
 	}
 	if old != nil {
 		if r, ok := m.reports.Get(id); ok && old.Lost() != new.Lost() {

@@ -57,7 +57,7 @@ type Node interface {
 	// Leaving reports whether this node is leaving the cluster.
 	Leaving() bool
 	// Log publishes an event.
-	Log(kind, message string)
+	Log(kind string, severity workload.Severity, message string)
 }
 
 // ControlPlane is a master's control plane, built on its store.

@@ -187,7 +187,7 @@ func (c *Controller) ReportStoreEvents(ctx context.Context) {
 		return
 	}
 	c.logger.Warn("this master's store is available again", "what", c.m.Notice)
-	c.opts.Node.Log("StoreBack", c.m.Notice)
+	c.opts.Node.Log("StoreBack", workload.SeverityWarning, c.m.Notice)
 	if c.m.Loss { // even if no data is missing: the SD card may be failing
 		if err := c.master.StoreBack(ctx, c.m.Notice); err != nil {
 			c.logger.Warn("cannot save the alert", "error", err)

@@ -32,7 +32,7 @@ func (alone) Epoch() workload.Epoch                          { return workload.E
 func (alone) MastersSeen() []string                          { return nil }
 func (alone) LastHeard(string) (at time.Time, now bool)      { return at, false }
 func (alone) Leaving() bool                                  { return false }
-func (alone) Log(string, string)                             {}
+func (alone) Log(string, workload.Severity, string)          {}
 
 // lonely is the controller of a master that reaches no other node.
 func lonely(t *testing.T) *Controller {

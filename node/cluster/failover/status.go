@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -115,16 +116,17 @@ func (c *Controller) checkMajority(ctx context.Context) bool {
 	switch alone := (lost || back) && api.OneMaster(c.m.ID, c.opts.Node.View().Nodes); {
 	case lost && alone:
 		c.logger.Warn("the master's store is not responding: changes are not possible", "error", err)
-		c.opts.Node.Log("MajorityLost", "the master's store is not responding: changes are not possible")
+		c.opts.Node.Log("MajorityLost", workload.SeverityError,
+			"the master's store is not responding: changes are not possible")
 	case back && alone:
 		c.logger.Info("the master's store is responding again")
-		c.opts.Node.Log("MajorityBack", "the master's store is responding again")
+		c.opts.Node.Log("MajorityBack", workload.SeverityInfo, "the master's store is responding again")
 	case lost:
 		c.logger.Warn("the masters have no quorum: changes are not possible", "error", err)
-		c.opts.Node.Log("MajorityLost", "the masters have no quorum: changes are not possible")
+		c.opts.Node.Log("MajorityLost", workload.SeverityError, "the masters have no quorum: changes are not possible")
 	case back:
 		c.logger.Info("the masters have a quorum again")
-		c.opts.Node.Log("MajorityBack", "the masters have a quorum again")
+		c.opts.Node.Log("MajorityBack", workload.SeverityInfo, "the masters have a quorum again")
 	}
 	return err != nil
 }

@@ -23,7 +23,9 @@ func (p Publisher) Publish(kind, key string, value any) {
 
 // Log implements master.Publisher.
 func (p Publisher) Log(e workload.Event) {
-	p.Check(p.Hub.Log(api.Event{At: p.Now(), Kind: e.Kind, Node: e.Node, Message: e.Message, Data: e.Data()}))
+	p.Check(p.Hub.Log(api.Event{
+		At: p.Now(), Kind: e.Kind, Node: e.Node, Message: e.Message, Severity: e.Level(), Data: e.Data(),
+	}))
 }
 
 // Past implements master.Publisher.

@@ -312,7 +312,11 @@ func (s *server) pass(ctx context.Context, w records.Writer, row store.Record[Re
 		err = s.Signal(ctx, w, step.Node, signal, put)
 	}
 	if err == nil && step.State != before.State {
-		s.Event(workload.Event{Kind: "Reboot", Node: step.Name, Message: "reboot: " + step.text()})
+		event := workload.Event{Kind: "Reboot", Node: step.Name, Message: "reboot: " + step.text()}
+		if step.State == stateFailed {
+			event.Severity = workload.SeverityWarning
+		}
+		s.Event(event)
 	}
 	return err
 }

@@ -328,8 +328,12 @@ func (m *manager) advance(ctx context.Context, w records.Writer) time.Duration {
 func (m *manager) logChanges(before, u upgradeplan.Upgrade) {
 	for i, s := range u.Steps {
 		if before.ID == u.ID && before.Steps[i].State != s.State {
+			severity := workload.SeverityInfo
+			if s.State == upgradeplan.StepFailed {
+				severity = workload.SeverityError
+			}
 			m.h.Event(workload.Event{
-				Kind: "Upgrade", Node: s.Name,
+				Kind: "Upgrade", Node: s.Name, Severity: severity,
 				Message: strings.TrimSuffix(fmt.Sprintf("%s → %s: %s: %s", s.From, s.To, s.State, s.Message), ": "),
 			})
 		}

@@ -396,7 +396,7 @@ func (m *Manager) pin(ctx context.Context, app workload.App, c Change) error {
 			if err != nil {
 				m.opts.Logger.Warn("cannot pin image digest", "app", app.Name, "image", text, "error", err)
 				m.opts.Watchers.Log(workload.Event{
-					Kind: "ImageNotFixed", Node: app.Name,
+					Kind: "ImageNotFixed", Node: app.Name, Severity: workload.SeverityWarning,
 					Message: err.Error() +
 						"; the image is not pinned, so each node uses its local copy or pulls the current tag",
 				})

@@ -290,7 +290,12 @@ func (m *Manager) publishWork(move placement.Move) {
 	move = m.named(move)
 	m.opts.Logger.Info("instance assignment changed",
 		"app", move.App, "instance", move.Instance, "from", move.FromName, "to", move.ToName, "why", move.Why)
-	m.opts.LogEvent(workload.Event{Kind: "Placed", Node: move.ToName, Message: describeMove(move)})
+	event := workload.Event{Kind: "Placed", Node: move.ToName, Message: describeMove(move)}
+	if move.From != "" && move.To != "" && move.From != move.To {
+		event.MovedInstance = move.Instance
+		event.MovedFrom = move.From
+	}
+	m.opts.LogEvent(event)
 }
 
 // describeMove describes a move whose node names are filled in.
@@ -326,7 +331,7 @@ func (m *Manager) rolloutChanged(_ string, _, new *workload.Rollout) {
 	}
 	if new.Stalled != "" {
 		m.opts.LogEvent(workload.Event{
-			Kind: "App", App: new.App,
+			Kind: "App", App: new.App, Severity: workload.SeverityError,
 			Message: fmt.Sprintf("app %s: %s failed: %s", new.App, new.Undoing(), new.Stalled),
 		})
 		return
@@ -339,7 +344,11 @@ func (m *Manager) rolloutChanged(_ string, _, new *workload.Rollout) {
 	if new.Reason != "" {
 		message = workload.Say(message, ": ", new.Why())
 	}
-	m.opts.LogEvent(workload.Event{Kind: "App", App: new.App, Message: message.Plain, Marks: message.Marks})
+	event := workload.Event{Kind: "App", App: new.App, Message: message.Plain, Marks: message.Marks}
+	if new.State != workload.RolloutUpdating && new.State != workload.RolloutDone {
+		event.Severity = workload.SeverityError
+	}
+	m.opts.LogEvent(event)
 	for _, line := range new.Log {
 		m.opts.LogEvent(workload.Event{
 			Kind:    "App",

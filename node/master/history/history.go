@@ -245,12 +245,13 @@ func (h *History) LogEvent(event workload.Event) {
 	p := h.of(clusterPast, clusterPast)
 	if len(p.pending) < 1000 { // a longer queue means that the store is failing
 		e := workload.Past{
-			At:      h.opts.Now().Round(0).UTC(),
-			Trusted: true,
-			Kind:    workload.PastEvent,
-			Topic:   event.Kind,
-			Message: validate.Message(event.Message),
-			Data:    event.Data(),
+			At:       h.opts.Now().Round(0).UTC(),
+			Trusted:  true,
+			Kind:     workload.PastEvent,
+			Topic:    event.Kind,
+			Severity: event.Level(),
+			Message:  validate.Message(event.Message),
+			Data:     event.Data(),
 		}
 		e.Data["node"] = event.Node
 		p.pending = append(p.pending, e)

@@ -309,12 +309,16 @@ func (s *Service) troubleAlerts() (list []workload.Alert) {
 
 // emitEvents adds the events for a change of a record.
 func (s *Service) emitEvents(old, r Record) {
-	event := func(kind, node, format string, args ...any) {
-		s.h.Event(workload.Event{
-			Kind: kind, Node: s.nameOf(node), App: r.App,
-			Message: fmt.Sprintf("app %s: volume %s ", r.App, old.label()) + fmt.Sprintf(format, args...),
-		})
+	withSeverity := func(severity workload.Severity) func(kind, node, format string, args ...any) {
+		return func(kind, node, format string, args ...any) {
+			s.h.Event(workload.Event{
+				Kind: kind, Node: s.nameOf(node), App: r.App, Severity: severity,
+				Message: fmt.Sprintf("app %s: volume %s ", r.App, old.label()) + fmt.Sprintf(format, args...),
+			})
+		}
 	}
+	event := withSeverity(workload.SeverityInfo)
+	warn := withSeverity(workload.SeverityWarning)
 	created := old.Version == 0
 	unverified := r.Asking != 0
 	newEpoch := r.Epoch != old.Epoch
@@ -328,9 +332,9 @@ func (s *Service) emitEvents(old, r Record) {
 	case r.Deleted():
 		event("VolumeRemoved", old.Writer, "is no longer a protected volume")
 	case newEpoch && r.Writer == old.Writer:
-		event("VolumeTakenOver", r.Writer, "continues on %s without waiting for its other nodes", s.nameOf(r.Writer))
+		warn("VolumeTakenOver", r.Writer, "continues on %s without waiting for its other nodes", s.nameOf(r.Writer))
 	case newEpoch && mayLackWrites:
-		event("VolumeTakenOver", r.Writer, "is now written on %s; "+
+		warn("VolumeTakenOver", r.Writer, "is now written on %s; "+
 			"writes that only %s had are kept there as a stale snapshot",
 			s.nameOf(r.Writer), s.nameOf(old.Writer))
 	case newEpoch:
@@ -342,7 +346,7 @@ func (s *Service) emitEvents(old, r Record) {
 			if was, _ := old.Copy(c.Node); c.Current && !was.Current {
 				event("VolumeCopy", c.Node, "has a current copy on %s", s.nameOf(c.Node))
 			} else if was.Node != "" && c.Released > was.Released {
-				event("VolumeCopy", c.Node, "continues without its copy on %s, which has failed or does not respond",
+				warn("VolumeCopy", c.Node, "continues without its copy on %s, which has failed or does not respond",
 					s.nameOf(c.Node))
 			}
 		}

@@ -110,7 +110,9 @@ func (p *pass) try(app workload.App, volume, verb string, task func() error) {
 		}
 		if last.err == nil {
 			message := fmt.Sprintf("app %s: cannot %s: %s", app.Name, key, err)
-			p.h.Event(workload.Event{Kind: "VolumeProblem", App: app.Name, Message: message})
+			p.h.Event(workload.Event{
+				Kind: "VolumeProblem", App: app.Name, Severity: workload.SeverityWarning, Message: message,
+			})
 		}
 		last = setback{app: app.Name, volume: volume, revision: app.Revision, err: err, at: time.Now()}
 	}

@@ -394,7 +394,7 @@ func (s *Service) loadSchedule(ctx context.Context, t task) {
 	})
 	if series.unfinished {
 		s.h.Event(workload.Event{
-			Kind: "BackupInterrupted", App: t.data.App,
+			Kind: "BackupInterrupted", App: t.data.App, Severity: workload.SeverityWarning,
 			Message: fmt.Sprintf("app %s: the last backup of volume %s to %s was not finished, and is repeated",
 				t.data.App, t.data.Name, t.To),
 		})
