@@ -29,7 +29,7 @@ func unsavedData(apps []workload.App, instances []workload.InstanceStatus) (name
 		for _, d := range app.Data() {
 			written = append(written, d.Path, app.Volumes[d.Source()].Bound())
 			if d.Protection.Mirrored() && d.Protection.Backup.To == "" {
-				add(app.Name + "/" + d.Name + " (copies only)")
+				add(app.Name + "/" + d.Name)
 			}
 		}
 	}

@@ -22,7 +22,7 @@ func TestDataWithoutABackupIsListed(t *testing.T) {
 	}
 	web := workload.InstanceStatus{App: "shop", Service: "web", Anonymous: []string{"/data/cache", "/var/lib/state"}}
 	other := workload.InstanceStatus{App: "hidden", Service: "web", Anonymous: []string{"/private"}}
-	want := []string{"shop/db (copies only)", "/srv/shop/conf (read-only in shop)", "/var/lib/state (anonymous volume of shop/web)"}
+	want := []string{"shop/db", "/srv/shop/conf (read-only in shop)", "/var/lib/state (anonymous volume of shop/web)"}
 	if got := unsavedData([]workload.App{app}, []workload.InstanceStatus{web, web, other}); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

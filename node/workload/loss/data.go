@@ -149,6 +149,7 @@ func (s *scenario) dataFate(d located, services map[string]ServiceFate) DataFate
 	case target == "":
 		fate.Reason += ", and there is no backup"
 	case losesTarget:
+		fate.LostBackup = target
 		fate.Reason += ", and its backups are on " + s.BackupTargets[target]
 		fate.Remedy = Remedy{Text: "back it up to a target elsewhere, which `piccolo backup target add` adds"}
 	default:

@@ -133,6 +133,8 @@ type DataFate struct {
 	// Backup names the target of a backup that outlasts the loss. BackupAt is the time of that backup, if it is known.
 	Backup   string    `json:"backup,omitempty"`
 	BackupAt time.Time `json:"backup_at,omitzero"`
+	// LostBackup names the target whose backups are out of reach too, if the data is lost for that reason.
+	LostBackup string `json:"lost_backup,omitempty"`
 	Weakness
 }
 

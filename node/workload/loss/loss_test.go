@@ -267,6 +267,9 @@ func TestBackupCountsIfItExistsAndOutlastsTheNode(t *testing.T) {
 		if got.Fate != test.want || got.BackupAt.Equal(noon) != (test.want == loss.FromBackup) {
 			t.Errorf("a backup %s: got %+v, want %s", name, got, test.want)
 		}
+		if summary := c.lose("pi1").DataSummary; strings.Contains(summary, "no backup elsewhere") != (test.targetOn == "pi1") {
+			t.Errorf("a backup %s is summarized as %q", name, summary)
+		}
 	}
 }
 

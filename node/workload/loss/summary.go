@@ -89,6 +89,9 @@ func (p *phrases) count(n int, one, several string) {
 // or joins the phrases, or returns empty if there are none.
 func (p phrases) or(empty string) string { return cmp.Or(strings.Join(p, "; "), empty) }
 
+// lostWithBackup is the key of byFate for data that is Lost although it has a backup target.
+const lostWithBackup Fate = "lost with its backup"
+
 // byFate returns the names of the services and data of some losses.
 func byFate(losses ...Loss) map[Fate][]string {
 	names := map[Fate][]string{}
@@ -97,7 +100,11 @@ func byFate(losses ...Loss) map[Fate][]string {
 			names[s.Fate] = append(names[s.Fate], s.Ref())
 		}
 		for _, d := range l.Data {
-			names[d.Fate] = append(names[d.Fate], d.Ref())
+			fate := d.Fate
+			if d.LostBackup != "" {
+				fate = lostWithBackup
+			}
+			names[fate] = append(names[fate], d.Ref())
 		}
 	}
 	return names
@@ -113,6 +120,7 @@ func (l *Loss) summarize() {
 	l.ServicesSummary = services.or("none is affected")
 
 	data.add(names[Lost], "%s: no copy, no backup", "%s: no copy, no backup")
+	data.add(names[lostWithBackup], "%s: no copy, no backup elsewhere", "%s: no copy, no backup elsewhere")
 	data.add(names[Behind], "the copy of %s is behind", "the copies of %s are behind")
 	data.add(names[FromBackup], "%s needs its backup", "%s need their backups")
 	data.add(names[Safe], "%s is safe on a copy", "%s are safe on copies")
@@ -140,6 +148,7 @@ func (f *Forecast) summarize() {
 	}
 	p.add(names[Behind], "the copy of %s is behind", "the copies of %s are behind")
 	p.add(names[Lost], "no copy and no backup: %s", "no copy and no backup: %s")
+	p.add(names[lostWithBackup], "no copy and no backup elsewhere: %s", "no copy and no backup elsewhere: %s")
 	f.allSurvive = len(p) == 0
 	f.Summary = p.or("all services survive the loss of a node")
 }

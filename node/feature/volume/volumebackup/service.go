@@ -97,6 +97,7 @@ type Status struct {
 	Name   string `json:"name"`
 	App    string `json:"app,omitempty"`
 	Target string `json:"target"`
+	Verdict
 	// Last is when the data was last uploaded or found unchanged.
 	Last time.Time `json:"last,omitzero"`
 	// Archive is the newest backup. A protected volume has none.
@@ -188,7 +189,8 @@ var Now = op.Op[Selection, []Status]{
 }
 
 func (s *Service) listStatus(_ context.Context, p auth.Principal, _ op.None) ([]Status, error) {
-	return s.statuses(slices.DeleteFunc(s.tasks(), func(t task) bool { return !p.Sees(t.data.App) })), nil
+	visible := slices.DeleteFunc(s.tasks(), func(t task) bool { return !p.Sees(t.data.App) })
+	return s.withVerdicts(s.statuses(visible)), nil
 }
 
 func (s *Service) listArchives(ctx context.Context, _ auth.Principal, r ArchivesRequest) ([]Archive, error) {
@@ -242,7 +244,7 @@ func (s *Service) backUpNow(ctx context.Context, _ auth.Principal, r Selection) 
 		return nil, api.NotFoundf("no scheduled backup matches %.80q", r.Name).
 			WithHint("run `piccolo backup status` to list the scheduled backups")
 	}
-	return s.statuses(done), Join(failures)
+	return s.withVerdicts(s.statuses(done)), Join(failures)
 }
 
 // Join returns one error for the user that names every failure in errs, or nil if there is none.

@@ -155,7 +155,7 @@ func PinHostKey(ctx context.Context, c *target.Config, want string) (fingerprint
 	case line == "":
 		return "", api.Conflictf("the server's host key is %s, not the expected one", strings.Join(seen, " or ")).
 			WithHint("compare it with `ssh-keygen -l -f` of the keys in the server's /etc/ssh, " +
-				"and accept it with --host-key")
+				"and specify it as the host key to accept it")
 	}
 	c.HostKey = line
 	return fingerprint, nil
