@@ -163,7 +163,7 @@ func runShow(ctx context.Context, c op.Doer, ref string) (op.Output, error) {
 		showDisk(*d.Disk, line)
 	}
 	if d.History != nil {
-		showHistory(*d.History, line)
+		showHistory(d, line)
 	}
 	for _, v := range d.Copies {
 		out.Rows = append(out.Rows, []any{v.node(), v.name(), v.UsedBy, v.size(), v.notes()})

@@ -169,7 +169,8 @@ func runSnapshot(ctx context.Context, c op.Doer, r struct {
 	return op.Output{Value: made, Text: text}, err
 }
 
-func showHistory(h history.VolumeHistory, line func(label, text string)) {
+func showHistory(d VolumeDetail, line func(label, text string)) {
+	h := d.History
 	text := fmt.Sprintf("%s (%s of %s)", h.Covers(time.Local, time.DateTime), op.Bytes(h.Bytes), op.Bytes(h.Limit))
 	if len(h.Unreachable) > 0 {
 		text += "; no response from " + strings.Join(h.Unreachable, ", ")
@@ -178,5 +179,9 @@ func showHistory(h history.VolumeHistory, line func(label, text string)) {
 	for _, o := range h.Snapshots {
 		taken := o.Time.Local().Format(time.DateTime)
 		line("Snapshot", fmt.Sprintf("%s of %s, on %s", o.Name, taken, strings.Join(o.Nodes, ", ")))
+	}
+	for _, o := range d.UnavailableSnapshots {
+		taken := o.Time.Local().Format(time.DateTime)
+		line("Snapshot", fmt.Sprintf("%s of %s, unavailable on %s", o.Name, taken, strings.Join(o.Nodes, ", ")))
 	}
 }

@@ -84,6 +84,8 @@ type VolumeDetail struct {
 	Disk *disk.DiskInfo `json:"disk,omitempty"`
 	// History is set for a protected volume.
 	History *history.VolumeHistory `json:"history,omitempty"`
+	// UnavailableSnapshots lists the snapshots that are only on nodes that did not respond.
+	UnavailableSnapshots []history.VolumeSnapshot `json:"unavailable_snapshots,omitempty"`
 }
 
 // Show describes a volume, which is named APP/NAME with an escaped slash. The nodes measure it for up to ten seconds.
@@ -131,6 +133,7 @@ func (s *server) show(ctx context.Context, p auth.Principal, ref string) (Volume
 	}
 	if r, _, ok := s.diskOf(ref); ok && d.Disk != nil {
 		d.History = new(s.history.Describe(ctx, r))
+		d.UnavailableSnapshots = s.history.Unavailable(r, *d.History)
 	}
 	return d, nil
 }

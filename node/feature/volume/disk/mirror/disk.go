@@ -422,6 +422,21 @@ func (d *Disk) Size() int64 {
 	return d.stored.Size
 }
 
+// reportedSnapshots keeps the report of a node with many disks within workload.MaxFeatureBytes.
+const reportedSnapshots = 16
+
+// newestSnapshots returns state.Status.Snapshots.
+func newestSnapshots(pins []chain.Pin) map[string]int64 {
+	if len(pins) == 0 {
+		return nil
+	}
+	created := map[string]int64{}
+	for _, pin := range pins[max(0, len(pins)-reportedSnapshots):] {
+		created[pin.Name] = pin.Created
+	}
+	return created
+}
+
 // Status returns what the node reports, except for the fields that concern the mount.
 func (d *Disk) Status() state.Status {
 	pins := d.log.History().Pins
@@ -435,6 +450,7 @@ func (d *Disk) Status() state.Status {
 	s.Failed = s.Failed || d.unable
 	s.Damage = d.stored.damage()
 	s.LostAt = d.stored.lostAt()
+	s.Snapshots = newestSnapshots(pins)
 	for _, pin := range pins {
 		if pin.Name != unverifiedName {
 			s.Keeps = true

@@ -152,6 +152,9 @@ type Status struct {
 	Usable bool `json:"usable,omitempty"`
 	// Keeps means that the node has, or is about to make, a snapshot. Such a copy is never removed automatically.
 	Keeps bool `json:"keeps,omitempty"`
+	// Snapshots holds when the node's newest snapshots were made, in Unix milliseconds by name. The masters list them
+	// while the node does not respond.
+	Snapshots map[string]int64 `json:"snapshots,omitempty"`
 	// Links and Alone are set by the writer. See [Local.Alone].
 	Links []Link `json:"links,omitempty"`
 	Alone bool   `json:"alone,omitempty"`
