@@ -101,7 +101,7 @@ func (s *Service) RecordRefusal(ctx context.Context, p auth.Principal, what stri
 
 // AuditQuery filters audit entries. Empty fields match all entries.
 type AuditQuery struct {
-	// User is the name of a user or key, or root.
+	// User is the name of a user or key, root, or the principal of an entry.
 	User  string    `query:"user"`
 	App   string    `query:"app"`
 	Since time.Time `query:"since"`
@@ -120,7 +120,7 @@ func (s *Service) listAudit(ctx context.Context, _ auth.Principal, q AuditQuery)
 	}
 	all, err := s.Audit.Entries(ctx)
 	all = slices.DeleteFunc(all, func(e auth.AuditEntry) bool {
-		user := q.User == "" || e.User == q.User
+		user := q.User == "" || e.User == q.User || e.Principal == q.User
 		app := q.App == "" || e.App == q.App
 		if e.Sequence == 0 && e.User == "" { // format 0 has neither field
 			user = user || e.Principal == "admin "+q.User

@@ -113,8 +113,10 @@ var PatchUser = op.Op[UserChange, User]{
 	Needs: auth.UsersWrite,
 	Audit: func(r UserChange) (string, string) {
 		operation := "change user" + rightsText(r.Patch.Rights)
-		if r.Patch.Password != nil {
-			operation += ", his password"
+		if password := r.Patch.Password; password != nil && *password == "" {
+			operation += ", remove password"
+		} else if password != nil {
+			operation += ", set password"
 		}
 		return operation, r.Name
 	},
