@@ -21,6 +21,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
@@ -28,6 +29,14 @@ import (
 
 // originTime is the timeout for resolving an image. It is short because the user is waiting.
 const originTime = 5 * time.Second
+
+// A registry that is busy for at most maxShortWait is asked again, for up to maxAttempts attempts in all. The pause
+// grows by minPause with each attempt.
+const (
+	maxShortWait = 2 * time.Second
+	maxAttempts  = 3
+	minPause     = 100 * time.Millisecond
+)
 
 // Origin resolves image tags to digests at their registries.
 type Origin struct {
@@ -39,9 +48,10 @@ type Origin struct {
 	Proxy func(*http.Request) (*url.URL, error)
 }
 
-// Resolve returns the digest and platforms of a tagged image. It does not retry and times out after five seconds. The
-// error matches ErrNotFound if the registry has no such image. If the tag still points to r.Digest, the result has no
-// platforms: Resolve skips the manifest download, which Docker Hub counts as a pull.
+// Resolve returns the digest and platforms of a tagged image. It retries only if the registry asks for a short wait,
+// and times out after five seconds. The error matches ErrNotFound if the registry has no such image. If the tag still
+// points to r.Digest, the result has no platforms: Resolve skips the manifest download, which Docker Hub counts as a
+// pull.
 func (o Origin) Resolve(ctx context.Context, r imageref.Ref) (workload.Image, error) {
 	out := workload.Image{Ref: r.Tagged(), Registry: r.Host(), Platforms: []string{}, Blobs: []workload.Blob{}}
 	ctx, cancel := context.WithTimeout(ctx, originTime)
@@ -73,7 +83,7 @@ func (o Origin) resolve(ctx context.Context, r imageref.Ref, out *workload.Image
 	var failed error
 	for _, place := range places {
 		each, cancel := context.WithTimeout(ctx, originTime/time.Duration(len(places)))
-		err := o.ask(each, place, r.Digest, out)
+		err := o.askWithRetries(each, place, r.Digest, out)
 		cancel()
 		if err == nil {
 			return nil
@@ -91,41 +101,61 @@ func (o Origin) resolve(ctx context.Context, r imageref.Ref, out *workload.Image
 
 // access returns what a request to one registry or mirror needs. It uses only that host's own credentials, regardless
 // of redirections in registries.conf.
-func (o Origin) access(
-	ctx context.Context, place podman.Source,
-) (name.Reference, authn.Authenticator, *http.Transport, error) {
+func (o Origin) access(ctx context.Context, place podman.Source) (name.Reference, authn.Authenticator, guarded, error) {
 	options := []name.Option{name.StrictValidation}
 	if place.Insecure {
 		options = append(options, name.Insecure)
 	}
 	ref, err := parseReference(place.Ref, options)
 	if err != nil {
-		return nil, nil, nil, err
+		return nil, nil, guarded{}, err
 	}
 	host := ref.Context().RegistryStr()
 	user, password, err := o.Login(ctx, strings.Replace(host, "index.docker.io", "docker.io", 1))
 	if err != nil {
-		return nil, nil, nil, fmt.Errorf("read registry credentials: %w", err)
+		return nil, nil, guarded{}, fmt.Errorf("read registry credentials: %w", err)
 	}
 	auth := authn.Anonymous
 	if user != "" {
 		auth = &authn.Basic{Username: user, Password: password}
 	}
 	direct, err := o.transport(host, place.Insecure)
-	return ref, auth, direct, err
+	link := guarded{
+		Transport:  direct,
+		registry:   &url.URL{Host: host},
+		insecure:   place.Insecure,
+		retryAfter: new(atomic.Int64),
+	}
+	return ref, auth, link, err
+}
+
+// askWithRetries is like ask, but outlasts a short rate limit. GHCR has one of about a millisecond, which it does not
+// state in a valid Retry-After header, so a 429 without a delay counts as short too.
+func (o Origin) askWithRetries(ctx context.Context, place podman.Source, known string, out *workload.Image) error {
+	for attempt := 1; ; attempt++ {
+		err := o.ask(ctx, place, known, out)
+		pause := time.Duration(attempt) * minPause
+		retry, hasDelay := errors.AsType[*RetryError](err)
+		if hasDelay {
+			pause = max(pause, retry.After)
+		}
+		busy := hasDelay || errors.Is(err, errRateLimit)
+		if !busy || pause > maxShortWait || attempt == maxAttempts || !wake.Sleep(ctx, pause) {
+			return err
+		}
+	}
 }
 
 // ask queries one registry or mirror.
 func (o Origin) ask(ctx context.Context, place podman.Source, known string, out *workload.Image) error {
-	ref, auth, direct, err := o.access(ctx, place)
+	ref, auth, link, err := o.access(ctx, place)
 	if err != nil {
 		return err
 	}
-	defer direct.CloseIdleConnections()
-	var retryAfter atomic.Int64
+	defer link.CloseIdleConnections()
 	registry, err := remote.NewPuller(
 		remote.WithAuth(auth),
-		remote.WithTransport(guarded{Transport: direct, insecure: place.Insecure, retryAfter: &retryAfter}),
+		remote.WithTransport(link),
 		remote.WithRetryPredicate(func(error) bool { return false }),
 	)
 	if err != nil {
@@ -141,10 +171,10 @@ func (o Origin) ask(ctx context.Context, place podman.Source, known string, out 
 		}
 	}
 	var got *remote.Descriptor
-	if err == nil || retryAfter.Load() == 0 {
+	if err == nil || link.retryAfter.Load() == 0 {
 		got, err = registry.Get(ctx, ref)
 	}
-	if after := time.Duration(retryAfter.Load()); err != nil && after > 0 {
+	if after := time.Duration(link.retryAfter.Load()); err != nil && after > 0 {
 		return &RetryError{Err: registryError(err), After: after}
 	} else if err != nil {
 		return registryError(err)
@@ -237,6 +267,8 @@ func platformsOf(got *remote.Descriptor, out *workload.Image) error {
 // plaintext to private addresses.
 type guarded struct {
 	*http.Transport
+	// registry has only the registry's host and port.
+	registry *url.URL
 	insecure bool
 	// retryAfter receives the delay that the last response asked for.
 	retryAfter *atomic.Int64
@@ -247,9 +279,12 @@ func (g guarded) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Scheme != "https" && !g.insecure {
 		return nil, errNoTLS
 	}
-	response, err := g.Transport.RoundTrip(r)
+	response, err := g.Transport.RoundTrip(g.withoutAlias(r))
 	if err != nil {
 		return nil, err
+	}
+	if r.URL.Host == g.registry.Host {
+		g.aliasRealm(response.Header)
 	}
 	g.retryAfter.Store(int64(RetryDelay(response.Header.Get("Retry-After"))))
 	for r.Response != nil { // a redirect

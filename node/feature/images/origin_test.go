@@ -319,6 +319,44 @@ func TestRetryAfterIsReportedWithoutARetry(t *testing.T) {
 	}
 }
 
+func TestShortRateLimitIsOutlasted(t *testing.T) {
+	host, origin, server := shop(t)
+	tag, err := name.NewTag(host + "/app:1")
+	must(t, err)
+	login := remote.WithAuth(&authn.Basic{Username: "eve", Password: "hunter2"})
+	must(t, remote.Write(tag, picture(t, "arm64"), remote.WithTransport(server.Client().Transport), login))
+	var refusals atomic.Int64
+	var retryAfter atomic.Value
+	registry := server.Config.Handler
+	server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.Contains(r.URL.Path, "/manifests/") || refusals.Add(-1) < 0 {
+			registry.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("Retry-After", retryAfter.Load().(string))
+		w.WriteHeader(http.StatusTooManyRequests)
+	})
+	for _, test := range []struct {
+		retryAfter string
+		refusals   int64
+		want       error
+	}{
+		{"1", 1, nil},
+		{"0", 1, nil},
+		{"1.16676ms", 2, nil},
+		{"", 1, nil},
+		{"0", maxAttempts, errRateLimit},
+		{"60", 1, errRateLimit},
+	} {
+		refusals.Store(test.refusals)
+		retryAfter.Store(test.retryAfter)
+		got, err := origin.Resolve(t.Context(), imageref.Ref{Name: host + "/app", Tag: "1"})
+		if !errors.Is(err, test.want) || (got.Digest == "") != (test.want != nil) {
+			t.Errorf("%d times Retry-After %q: got %q, %v, want the error %v", test.refusals, test.retryAfter, got.Digest, err, test.want)
+		}
+	}
+}
+
 func TestOnlyBlobsMayBeLarge(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -331,7 +369,7 @@ func TestOnlyBlobsMayBeLarge(t *testing.T) {
 		_, _ = w.Write(make([]byte, workload.MaxManifest+1))
 	}))
 	defer server.Close()
-	client := http.Client{Transport: transport.NewRetry(guarded{&http.Transport{DisableKeepAlives: true}, true, new(atomic.Int64)})}
+	client := http.Client{Transport: transport.NewRetry(guarded{&http.Transport{DisableKeepAlives: true}, &url.URL{}, true, new(atomic.Int64)})}
 	for path, want := range map[string]bool{"/token": false, "/v2/a/blobs/missing": false, "/v2/a/blobs/here": true, "/v2/a/blobs/moved": true} {
 		response, err := client.Get(server.URL + path)
 		must(t, err)

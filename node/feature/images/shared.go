@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"sync/atomic"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -104,12 +103,11 @@ func (o Origin) probe(ctx context.Context, places []podman.Source) (err error) {
 func (o Origin) probeSource(ctx context.Context, place podman.Source) error {
 	ctx, cancel := context.WithTimeout(ctx, originTime)
 	defer cancel()
-	ref, auth, direct, err := o.access(ctx, place)
+	ref, auth, link, err := o.access(ctx, place)
 	if err != nil {
 		return err
 	}
-	defer direct.CloseIdleConnections()
-	link := guarded{Transport: direct, insecure: place.Insecure, retryAfter: new(atomic.Int64)}
+	defer link.CloseIdleConnections()
 	if _, err := transport.Ping(ctx, ref.Context().Registry, link); err != nil {
 		return registryError(err)
 	}
@@ -136,15 +134,14 @@ func (o Origin) upstream(ctx context.Context, r imageref.Ref) (*upstream, error)
 func (o Origin) connect(ctx context.Context, place podman.Source) (*upstream, error) {
 	ctx, cancel := context.WithTimeout(ctx, originTime)
 	defer cancel()
-	ref, auth, direct, err := o.access(ctx, place)
+	ref, auth, link, err := o.access(ctx, place)
 	if err != nil {
 		return nil, err
 	}
-	direct.ForceAttemptHTTP2 = false // canceling a stalled request must close its connection
-	u := &upstream{repository: ref.Context(), close: direct.CloseIdleConnections}
-	guard := guarded{Transport: direct, insecure: place.Insecure, retryAfter: new(atomic.Int64)}
+	link.ForceAttemptHTTP2 = false // canceling a stalled request must close its connection
+	u := &upstream{repository: ref.Context(), close: link.CloseIdleConnections}
 	scopes := []string{ref.Scope(transport.PullScope)}
-	u.transport, err = transport.NewWithContext(ctx, u.repository.Registry, auth, guard, scopes)
+	u.transport, err = transport.NewWithContext(ctx, u.repository.Registry, auth, link, scopes)
 	if err == nil {
 		u.root, err = u.get(ctx, ref.Identifier())
 	}
