@@ -32,6 +32,7 @@ type Revisions interface {
 	Revisions(name string) []workload.App
 	Original(ctx context.Context, app string) (string, error)
 	Project(ctx context.Context, revision workload.App) (*keptproject.Project, error)
+	PinnedServices(ctx context.Context, revision workload.App) ([]string, error)
 	Running(name string) (workload.App, error)
 }
 

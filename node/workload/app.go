@@ -114,7 +114,20 @@ type Service struct {
 	Rules     []Rule     `json:"rules,omitempty"`
 	Autoscale *Autoscale `json:"autoscale,omitempty"`
 	Priority  Priority   `json:"priority,omitempty"`
+	// ImageChoice says who chose the digest in Spec.Image. The masters set it. It is empty if the image has no digest,
+	// and in the revisions of format 5 and older.
+	ImageChoice ImageChoice `json:"image_choice,omitempty"`
 }
+
+// ImageChoice is how the user has named an image that a revision refers to by its digest.
+type ImageChoice string
+
+const (
+	// ChosenByTag means that the masters have added the digest, so an update may replace it.
+	ChosenByTag ImageChoice = "tag"
+	// ChosenByDigest means that the user has pinned the image.
+	ChosenByDigest ImageChoice = "digest"
+)
 
 // Priority decides which services run when the nodes have too little room for all.
 type Priority string
@@ -398,6 +411,9 @@ type Rollout struct {
 	GoodTurns map[string]int `json:"good_turns,omitempty"`
 	// Before is the previous value of Good, or 0.
 	Before int `json:"before,omitempty"`
+	// Proven is set during a rollback to a revision that has only replaced secrets, and has not been seen running. It
+	// is the revision to continue to if that one does not work.
+	Proven int `json:"proven,omitempty"`
 	// Reason describes a failure, and Log holds the last output lines of the failed container.
 	Reason string    `json:"reason,omitempty"`
 	Log    []string  `json:"log,omitempty"`

@@ -24,6 +24,7 @@ func (a App) WithoutAssigned() App {
 	}
 	for i := range a.Services {
 		s := &a.Services[i]
+		s.ImageChoice = ""
 		s.Spec.Turn = 0
 		for n := range s.Spec.Networks {
 			s.Spec.Networks[n].Cluster = false

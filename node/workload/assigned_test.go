@@ -67,6 +67,7 @@ func TestWithoutAssignedClearsTheMastersFields(t *testing.T) {
 	want := []string{
 		".By", ".CreatedAt", ".Failed", ".FileVersions", ".Networks.Number", ".Networks.OfApp", ".Original", ".Parent",
 		".Project", ".ProjectID", ".Reason", ".ReasonCode", ".Revision",
+		".Services.ImageChoice",
 		".Services.Spec.Configs.Version", ".Services.Spec.Networks.Cluster", ".Services.Spec.Secrets.Version", ".Services.Spec.Turn",
 		".Services.Web.Access.Version", ".Services.Web.Certificate", ".Services.Web.Challenge", ".Services.Web.Trusted",
 	}

@@ -78,7 +78,7 @@ func (m *Manager) PutApp(ctx context.Context, app workload.App, c Change) (workl
 	if err := m.pin(store.WithInterceptor(ctx, nil), app, c); err != nil { // the audit entry is written with the app
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
-	original := app.Original
+	c.original = app.Original
 	app.Original = ""
 	c.project = app.Project
 	app.Project = nil
@@ -88,10 +88,11 @@ func (m *Manager) PutApp(ctx context.Context, app workload.App, c Change) (workl
 		if err := record.Value.Expect(app.Revision); c.Source == nil && err != nil {
 			return app, fmt.Errorf("deploy %s: %w", app.Name, err)
 		}
-		return m.withImages(app)
+		resolved, err := m.withImages(app)
+		return m.withImageChoices(resolved, app, c), err
 	})
 	if err == nil {
-		m.keepOriginal(ctx, app.Name, original, c)
+		m.keepOriginal(ctx, app.Name, c.original, c)
 		m.Certs.Retry(store.WithInterceptor(ctx, nil), app)
 	}
 	return out, changed, err
@@ -206,8 +207,8 @@ func (m *Manager) tryPutApp(
 			next = record.Value
 			with = nil
 		}
-		if len(newProject) > 0 {
-			err = m.replaceProject(ctx, record, next, app.ProjectID, append(with, newProject...))
+		if len(newProject) > 0 || !sameImageChoices(old[i], app) {
+			err = m.amendRevision(ctx, record, next, app, append(with, newProject...))
 		} else if changed {
 			err = m.apps.Commit(ctx, append(with, m.apps.OpPut(app.Name, record.Revision, next))...)
 		}
@@ -281,6 +282,7 @@ func sameApp(a, b workload.App) bool {
 		x.ReasonCode = ""
 		x.Parent = ""
 		x.ProjectID = ""
+		x.Services = withoutImageChoices(x.Services)
 	}
 	return sameJSON(a, b)
 }

@@ -30,8 +30,9 @@ type Change struct {
 	// case.
 	Start, Recreate []string
 
-	// project is the App.Project that PutApp was given.
-	project *keptproject.Project
+	// project and original are the App.Project and App.Original that PutApp was given.
+	project  *keptproject.Project
+	original string
 }
 
 // applySelection applies Start and Recreate to next, which follows the record before.

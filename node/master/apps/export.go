@@ -38,6 +38,9 @@ func (m *Manager) AsWritten(revision workload.App) workload.App {
 				s.Spec.PreStart[n].Image = tags.Services[i].Spec.PreStart[n].Image
 			}
 		}
+		if revision.Services[i].ImageChoice == workload.ChosenByDigest {
+			continue
+		}
 		own := len(s.Placement.Constraints) - len(added)
 		if untrusted == nil && p.Spec.Image == s.Spec.Image &&
 			own >= 0 && slices.Equal(s.Placement.Constraints[own:], added) {

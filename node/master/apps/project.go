@@ -64,10 +64,11 @@ func (m *Manager) storeProject(ctx context.Context, app *workload.App, c Change,
 	return []store.Op{m.projects.OpCreate(projectKey(*app), next)}, nil
 }
 
-// replaceProject gives an existing revision the project that create stores, as after an edit of a comment. It rewrites
-// the app's record, so that a concurrent change cannot copy the former reference.
-func (m *Manager) replaceProject(ctx context.Context, record store.Record[workload.AppRecord], next workload.AppRecord,
-	id string, create []store.Op,
+// amendRevision gives an existing revision what sameApp ignores in wanted: its image choices, and its project if it has
+// one, as after an edit of a comment. create stores that project. It rewrites the app's record, so that a concurrent
+// change cannot copy the former reference.
+func (m *Manager) amendRevision(ctx context.Context, record store.Record[workload.AppRecord], next workload.AppRecord,
+	wanted workload.App, create []store.Op,
 ) error {
 	key := revisionKey(next.Name, next.Revision)
 	stored, ok := m.revisions.Get(key)
@@ -75,7 +76,8 @@ func (m *Manager) replaceProject(ctx context.Context, record store.Record[worklo
 		return store.ErrConflict
 	}
 	app := stored.Value
-	app.ProjectID = id
+	app.Services = wanted.Services
+	app.ProjectID = cmp.Or(wanted.ProjectID, app.ProjectID)
 	ops := slices.Concat(create, m.deleteProjects(ctx, app, stored.Value))
 	ops = append(ops, m.revisions.OpPut(key, stored.Revision, app), m.apps.OpPut(app.Name, record.Revision, next))
 	_, _, err := m.commitRevision(ctx, app, ops, false)

@@ -25,7 +25,7 @@ func forbids(s *workload.Service, n *topology.Node) string {
 			return "does not meet " + c.String()
 		}
 	}
-	if p := s.Spec.Platform; p != "" && !runsPlatform(n.Platform, p) {
+	if p := s.Spec.Platform; p != "" && !RunsPlatform(n.Platform, p) {
 		return fmt.Sprintf("is %s, but the image is for %s", platformName(n.Platform), p)
 	}
 	if n.Ports == "" { // the common case, which need not copy the spec or parse addresses
@@ -84,8 +84,8 @@ func archName(s string) string {
 	return s
 }
 
-// runsPlatform reports whether p can run images for want (os/arch[/variant]). Older variants are compatible.
-func runsPlatform(p topology.Platform, want string) bool {
+// RunsPlatform reports whether p can run images for want (os/arch[/variant]). Older variants are compatible.
+func RunsPlatform(p topology.Platform, want string) bool {
 	part := append(strings.Split(want, "/"), "", "")
 	arch := archName(part[1])
 	variant := part[2]

@@ -2,7 +2,7 @@ package update
 
 import (
 	"context"
-	"strings"
+	"slices"
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
@@ -74,13 +74,13 @@ func (u *updater) check(ctx context.Context, p auth.Principal, _ op.None) ([]Ser
 		if !p.Sees(app.Name) {
 			continue
 		}
-		file, err := u.h.Revisions().Original(ctx, app.Name)
+		pinned, err := u.h.Revisions().PinnedServices(ctx, app)
 		if err != nil {
 			return nil, err
 		}
 		apps[app.Name] = app
 		for _, s := range app.Services {
-			ref, state := u.classify(s, file)
+			ref, state := u.classify(s, pinned)
 			if state == StateUnknown {
 				refs[ref.Tagged()] = ref
 			}
@@ -98,13 +98,11 @@ func (u *updater) check(ctx context.Context, p auth.Principal, _ op.None) ([]Ser
 }
 
 // classify returns a service's image, and its state as far as it is known without a request: StateUnknown means that
-// the registry decides. file is the app's Compose file.
-func (u *updater) classify(s workload.Service, file string) (imageref.Ref, ImageState) {
+// the registry decides. pinned names the app's services whose digests the user has chosen.
+func (u *updater) classify(s workload.Service, pinned []string) (imageref.Ref, ImageState) {
 	ref, fromRegistry := u.followed(s)
-	_, resolvedByDeploy := u.h.Images().Image(ref)
-	chosenByUser := !resolvedByDeploy || strings.Contains(file, ref.Digest)
 	switch {
-	case ref.Digest != "" && chosenByUser:
+	case slices.Contains(pinned, s.Name):
 		return ref, StatePinned
 	case !fromRegistry:
 		return ref, StateLocal

@@ -110,7 +110,7 @@ func (u *updater) selectServices(
 				WithHint("run `piccolo app show %s` to list its services", app.Name)
 		}
 	}
-	file, err := u.h.Revisions().Original(ctx, app.Name)
+	pinned, err := u.h.Revisions().PinnedServices(ctx, app)
 	if err != nil {
 		return nil, err
 	}
@@ -120,12 +120,12 @@ func (u *updater) selectServices(
 		if len(names) > 0 && !named {
 			continue
 		}
-		switch ref, state := u.classify(s, file); {
+		switch ref, state := u.classify(s, pinned); {
 		case state == StateUnknown, state == StateUnresolved:
 			selected[s.Name] = ref
 		case named && state == StatePinned:
 			return nil, api.Conflictf("cannot update %s/%s: its image is pinned to a digest", app.Name, s.Name).
-				WithHint("change or remove the digest in the Compose file, and deploy the app")
+				WithHint("change or remove the digest in the project's files, and deploy the app")
 		case named:
 			return nil, api.Conflictf("cannot update %s/%s: its image is not from a registry", app.Name, s.Name).
 				WithHint("build or push a new image, and deploy the app")

@@ -62,13 +62,13 @@ func serve(h *feature.Host, t *action.Table) *updater {
 	return u
 }
 
-// followed returns a service's image, and false if it does not come from a registry.
+// followed returns a service's image, and false if it does not come from a registry or the user has pinned it.
 func (u *updater) followed(s workload.Service) (imageref.Ref, bool) {
 	ref, err := imageref.Parse(s.Spec.Image)
 	pinned, known := u.h.Images().FindImage(ref.Tagged())
 	local := s.Spec.PullPolicy == workload.PullNever || strings.HasPrefix(s.Spec.Image, "localhost/") ||
 		known && pinned.Registry == ""
-	return ref, err == nil && ref.Tag != "" && !local
+	return ref, err == nil && ref.Tag != "" && !local && s.ImageChoice != workload.ChosenByDigest
 }
 
 func (u *updater) act(ctx context.Context, c action.Call) (string, error) {
@@ -88,7 +88,7 @@ func (u *updater) act(ctx context.Context, c action.Call) (string, error) {
 		ref, ok := u.followed(*c.App.Service(r.Service))
 		tag := ref.Tagged()
 		if !ok {
-			outcomes = append(outcomes, tag+" is not followed, because it does not come from a registry")
+			outcomes = append(outcomes, tag+" is not followed, because it is pinned or does not come from a registry")
 			continue
 		}
 		err := u.ask(ctx, c.Writer, ref, c.Manual && !asked[tag])

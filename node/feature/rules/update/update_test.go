@@ -241,6 +241,20 @@ func TestRebuildForAnotherArchitecture(t *testing.T) {
 	s.want("has had a new image", 2, 2)
 }
 
+func TestRebuildForWindowsIsNoUpdate(t *testing.T) {
+	s := start(t)
+	publish := func(n int, linux string) {
+		s.current = image(n, "windows/amd64", "linux/amd64", "windows/amd64")
+		s.current.Builds = map[string][]string{"amd64": {fmt.Sprint("2022-", n), linux, fmt.Sprint("2025-", n)}}
+	}
+	publish(2, "a")
+	s.pull(s.current)
+	publish(3, "a")
+	s.wantStates(StateCurrent, StateCurrent)
+	publish(4, "b")
+	s.wantStates(StateOutdated, StateOutdated)
+}
+
 func TestImageIsRejectedAfterOwnFailureOrManualRollback(t *testing.T) {
 	revision := workload.App{Revision: 2, Services: []workload.Service{{Name: "db"}, {Name: "web"}, {Name: "worker"}}}
 	has := func(s *workload.Service) bool { return s.Name != "db" }
