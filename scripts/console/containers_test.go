@@ -108,6 +108,8 @@ func readContainerLog(c *cluster, b *browser) {
 	b.fill("Search", "<img src=x")
 	b.waitText(hostile, "1 line matching")
 	b.check("")
+	b.fill("Search", "absent")
+	b.waitText("No line matches “absent” so far.")
 
 	b.open("#/logs?node=board2&container=" + strings.ReplaceAll(hostile, "&", "%26"))
 	b.waitFor(`document.querySelector('[role=alert]')`)
@@ -172,6 +174,14 @@ func endTerminal(c *cluster, b *browser) {
 	b.waitText("Exited with code 3")
 	b.enter("Connect")
 	b.waitText("Connected")
+	b.typeLine("mistyped; exit")
+	b.waitText("Exited with code 127")
+	b.waitNoText("Some images have no shell")
+	b.fill("Command", "cat")
+	b.press(kb.Enter)
+	b.waitText("Waiting for output")
+	b.typeLine("hello")
+	b.waitText("Connected")
 	b.fill("Command", `sh -c 'echo "two  words"; exit 4'`)
 	b.press(kb.Enter)
 	b.waitText("Exited with code 4")
@@ -182,7 +192,7 @@ func endTerminal(c *cluster, b *browser) {
 	instances, err := c.api.Instances(c.t.Context(), "meter")
 	c.must(err)
 	b.click("Terminal of sensor/1 on " + instances.Value[0].NodeName)
-	b.waitFor(`document.querySelector('[role=alert]')`) // the image has no shell
+	b.waitText("Some images have no shell")
 	b.check("terminal-no-shell")
 }
 

@@ -1,5 +1,5 @@
 // The logs of an app, a service or a container.
-import { lines } from '../api.js';
+import { call, lines } from '../api.js';
 import { now, useCluster, useConnection } from '../state.js';
 import { count, Field, html, link, Page, Problem, useEffect, useLayoutEffect, useMemo, useRef, useState, useStyle } from '../ui.js';
 import { clipped, pattern, visible } from './logs-text.js';
@@ -17,21 +17,47 @@ function sourceOf(query) {
 // The filter is also stored in the URL, so that it survives a reload or a failover.
 const filterOf = (query) => ({
   since: SINCE.find(([value]) => value === query.get('since'))?.[0] ?? '', time: query.get('time') ?? '', search: query.get('search') ?? '', follow: query.get('follow') !== '0',
+  replaced: query.has('replaced'),
 });
 
-function addressOf(source, { follow, ...texts }) {
-  const parts = Object.entries({ ...source, ...texts, follow: !follow && '0' }).filter(([, value]) => value);
+function addressOf(source, { follow, replaced, ...texts }) {
+  const parts = Object.entries({ ...source, ...texts, follow: !follow && '0', replaced: replaced && '1' }).filter(([, value]) => value);
   return link('logs', parts.length > 0 && parts);
 }
 
 const nameOf = ({ app, service, node, container }) => (container ? `${container} on ${node}` : [app, service].filter(Boolean).join('/'));
 
-// pathOf returns the API path. A search requests all lines since the start time, and the page filters them.
-function pathOf({ node, container, ...app }, { since, time, search, follow }) {
-  const query = new URLSearchParams({ ...app, follow: Number(follow), tail: search ? -1 : MAX_LINES });
+/**
+ * startOf returns the time from which lines are shown, or null for any time.
+ * @param {{since: string, time: string}} filter
+ */
+function startOf({ since, time }) {
   const from = new Date(since === 'time' ? time : now() - since * 60000);
-  if (since && from > 0) query.set('since', from.toISOString());
+  return since && from > 0 ? from : null;
+}
+
+// pathOf returns the API path. A search requests all lines since the start time, and the page filters them.
+function pathOf({ node, container, ...app }, filter) {
+  const { search, follow } = filter;
+  const query = new URLSearchParams({ ...app, follow: Number(follow), tail: search ? -1 : MAX_LINES });
+  const from = startOf(filter);
+  if (from) query.set('since', from.toISOString());
   return `${container ? `/nodes/${encodeURIComponent(node)}/containers/${encodeURIComponent(container)}` : ''}/logs?${query}`;
+}
+
+/**
+ * readReplaced delivers the last output of replaced containers, like `piccolo logs --previous`.
+ * @param {{app: string, service?: string}} source
+ * @param {{since: string, time: string}} filter
+ * @param {(line: object) => void} onLine
+ * @param {AbortSignal} signal
+ */
+async function readReplaced({ app, ...service }, filter, onLine, signal) {
+  const path = `/apps/${encodeURIComponent(app)}/previous-logs?${new URLSearchParams(service)}`;
+  const none = (error) => (error.kind === 'not-found' ? [] : Promise.reject(error));
+  const all = await call('GET', path, undefined, signal).catch(none);
+  const from = startOf(filter);
+  all.filter((line) => !from || new Date(line.time) >= from).forEach(onLine);
 }
 
 const clock = new Intl.DateTimeFormat(undefined, { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' });
@@ -100,7 +126,10 @@ function useLog(source, filter) {
     const read = async () => {
       isNew = newLines(newest);
       drawTimer = setTimeout(draw, 500);
-      const error = await lines(pathOf(source, filter), add, abort.signal).catch((failure) => failure);
+      const reading = filter.replaced
+        ? readReplaced(source, filter, add, abort.signal)
+        : lines(pathOf(source, filter), add, abort.signal);
+      const error = await reading.catch((failure) => failure);
       if (abort.signal.aborted) return;
       draw({ ended: true, error });
       if (filter.follow && isTemporary(error)) retryTimer = setTimeout(read, RETRY_AFTER);
@@ -119,7 +148,8 @@ function Log({ source, filter }) {
   const toEnd = () => { box.current.scrollTop = box.current.scrollHeight; };
   useLayoutEffect(() => { if (atEnd) toEnd(); }, [rows]);
   const onScroll = ({ target: t }) => setAtEnd(t.scrollHeight - t.scrollTop - t.clientHeight < 40);
-  const amount = !rows.length && !ended ? 'No lines yet.' : `${full ? 'The newest ' : ''}${count(rows.length, 'line')}${filter.search ? ` matching “${filter.search}”` : ''}.`;
+  const nothingYet = filter.search ? `No line matches “${filter.search}” so far.` : 'No lines yet.';
+  const amount = !rows.length && !ended ? nothingYet : `${full ? 'The newest ' : ''}${count(rows.length, 'line')}${filter.search ? ` matching “${filter.search}”` : ''}.`;
   const state = filter.follow ? (ended ? 'The log has ended.' : 'New lines appear automatically.') : !ended && 'Reading…';
   // A stream can break while the node is reachable. If the node is unreachable, the banner reports it.
   const { lostSince } = useConnection();
@@ -161,6 +191,9 @@ export default function Logs({ query }) {
     if (location.hash.startsWith('#/logs')) history.replaceState(history.state, '', addressOf(source, filter));
   }, [query, filter]);
   const change = (part) => setFilter((old) => ({ ...old, ...part }));
+  // Only apps keep the output of replaced containers, and it cannot be followed.
+  const replaced = filter.replaced && !!source?.app;
+  const applied = useMemo(() => ({ ...filter, replaced, follow: filter.follow && !replaced }), [filter, replaced]);
   const [typed, setTyped] = useState(filter.search);
   useEffect(() => {
     const timer = setTimeout(() => typed === filter.search || change({ search: typed }), 400);
@@ -175,8 +208,13 @@ export default function Logs({ query }) {
           <select name="since" value=${filter.since} onChange=${(e) => change({ since: e.target.value })}>${SINCE.map(([value, label]) => html`<option value=${value}>${label}</option>`)}</select>
         <//>
         ${filter.since === 'time' && html`<${Field} label="Time" name="time" type="datetime-local" defaultValue=${filter.time} onChange=${(e) => change({ time: e.target.value })} />`}
-        <label class="follow"><input type="checkbox" name="follow" checked=${filter.follow} onChange=${(e) => change({ follow: e.target.checked })} />Follow</label>
+        ${source?.app && html`
+          <label class="follow">
+            <input type="checkbox" checked=${replaced} onChange=${(e) => change({ replaced: e.target.checked })} />
+            Replaced containers
+          </label>`}
+        <label class="follow"><input type="checkbox" name="follow" checked=${applied.follow} disabled=${replaced} onChange=${(e) => change({ follow: e.target.checked })} />Follow</label>
       </div>
-      ${source ? styled && html`<${Log} key=${link('logs', source)} source=${source} filter=${filter} />` : html`<p class="empty">Choose an app, a service or a container.</p>`}
+      ${source ? styled && html`<${Log} key=${link('logs', source)} source=${source} filter=${applied} />` : html`<p class="empty">Choose an app, a service or a container.</p>`}
     <//>`;
 }

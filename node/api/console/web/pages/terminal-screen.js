@@ -43,17 +43,19 @@ export function openScreen(parent) {
   return { term, close() { observer.disconnect(); term.dispose(); restore(); } };
 }
 
-// connect runs a command in the terminal. It reports {open}, then one of {exit}, {error} or {broken}. It returns a
-// function that disconnects.
+// connect runs a command in the terminal. It reports {open}, {open, started} at the first output, and then one of
+// {exit, typed}, {error} or {broken}. typed means that the command got input. It returns a function that disconnects.
 export function connect(term, { node, container, command }, report) {
   const query = new URLSearchParams([...command.map((word) => ['command', word]), ['rows', term.rows], ['cols', term.cols], ['proof', proof()]]);
   const path = `/api/v1/nodes/${encodeURIComponent(node)}/containers/${encodeURIComponent(container)}/terminal?${query}`;
   const socket = new WebSocket(location.origin.replace(/^http/, 'ws') + path);
   socket.binaryType = 'arraybuffer';
   let backlog = 0, dropping = false, end = { broken: true };
+  let started = false, typed = false;
   const send = (data) => socket.readyState === WebSocket.OPEN && socket.send(data);
   const sendSize = () => send(JSON.stringify({ rows: term.rows, cols: term.cols }));
   const sendBytes = (bytes) => {
+    typed ||= started;
     for (let at = 0; at < bytes.length; at += MAX_FRAME) send(bytes.subarray(at, at + MAX_FRAME));
   };
   const listeners = [
@@ -62,11 +64,15 @@ export function connect(term, { node, container, command }, report) {
     term.onBinary((text) => sendBytes(Uint8Array.from(text, (c) => c.charCodeAt(0)))),
   ];
   socket.onopen = () => { sendSize(); report({ open: true }); };
-  socket.onclose = () => report(end);
+  socket.onclose = () => report({ ...end, typed });
   socket.onmessage = ({ data }) => {
     if (typeof data === 'string') {
       end = JSON.parse(data);
-    } else if (backlog < MAX_BACKLOG) {
+      return;
+    }
+    if (!started) report({ open: true, started: true });
+    started = true;
+    if (backlog < MAX_BACKLOG) {
       dropping = false;
       backlog += data.byteLength;
       term.write(new Uint8Array(data), () => { backlog -= data.byteLength; });

@@ -22,14 +22,16 @@ function Keys({ term }) {
     </div>`;
 }
 
-function problemOf({ error, broken, exit }, container) {
+function problemOf({ error, broken, exit, typed }, container) {
   if (error) return error;
   if (broken) return { detail: `No connection to ${container}.`, hint: 'Check that the container is running and its node is Ready, then reconnect.' };
-  return exit === 127 && { detail: 'The command was not found.', hint: 'Some images have no shell: try another command.' };
+  // A shell also exits with 127 if the last command that the user typed was not found.
+  return exit === 127 && !typed && { detail: 'The command was not found.', hint: 'Some images have no shell: try another command.' };
 }
 
-function Progress({ state: { open, exit, error, broken } }) {
-  if (open) return html`<${State} value="Connected" />`;
+function Progress({ state: { open, started, exit, error, broken } }) {
+  if (started) return html`<${State} value="Connected" />`;
+  if (open) return html`<${State} value="Waiting for output" tone="busy" />`;
   if (exit !== undefined) return html`<${State} value="Exited with code ${exit}" tone=${exit ? 'warn' : 'idle'} />`;
   return html`<${State} value=${error || broken ? 'Disconnected' : 'Connecting'} tone=${error || broken ? 'bad' : 'busy'} />`;
 }
@@ -53,6 +55,7 @@ function Session({ node, container, followed }) {
     term.reset();
     return connect(term, { node, container, command }, (next) => {
       setState(next);
+      if (next.started) return;
       if (next.open) term.focus();
       else if (document.activeElement === term.textarea) document.getElementById('connect').focus();
     });
