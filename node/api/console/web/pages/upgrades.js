@@ -2,19 +2,33 @@
 import { call } from '../api.js';
 import { may, useCluster, useLoad } from '../state.js';
 import { ConfirmButton, html, link, Note, Page, Problem, Section, State, Table, Time, useTick, Words } from '../ui.js';
+import { Preview } from './preview.js';
 
 const tones = { Running: 'busy', Installing: 'busy', Done: 'ok', Paused: 'warn', Skipped: 'warn', Stopped: 'bad', Failed: 'bad' };
 
-function Buttons({ upgrade: { state, back, steps }, reload }) {
+/** @param {{message?: string, steps: {name: string, from: string, to: string, restarts?: string[]}[]}} rollback */
+const showRollback = ({ message, steps }) => html`
+  ${steps.length === 0 && html`<p>No node would change.</p>`}
+  ${steps.length > 0 && html`
+    <ol>${steps.map(({ name, from, to, restarts }) => html`
+      <li>${name}: ${from} to ${to}<${Note} text=${restarts && `restarts ${restarts.join(', ')}`} /></li>`)}
+    </ol>`}
+  ${message && html`<p class="notice warn"><${Words} text=${message} /></p>`}`;
+
+function Buttons({ upgrade: { state, back, version, steps }, nodes, reload }) {
+  const resumable = back && state !== 'Done';
+  const mayGoBack = state !== 'Running' && !resumable && nodes.some((n) => n.version === version);
   const post = (verb) => () => call('POST', `/upgrade/${verb}`, {}).then(reload);
   const [label, effect] = state === 'Running'
     ? ['Pause', 'No further node starts its upgrade. A node that is upgrading finishes.']
     : ['Resume', 'The upgrade continues, one node at a time. A node that failed is tried again.'];
   return html`
     ${state !== 'Done' && html`<${ConfirmButton} label=${label} title="${label} the upgrade?" effect=${effect} run=${post(label.toLowerCase())} />`}
-    ${!back && state !== 'Running' && steps.some((s) => s.state === 'Done') && html`
+    ${mayGoBack && html`
       <${ConfirmButton} label="Go back" title="Undo the upgrade?" danger run=${post('back')}
-        effect="Each upgraded node returns to its previous version, one at a time. Containers keep running, except exclusive ones." />`}`;
+        effect="Each upgraded node returns to its previous version, one at a time. Containers keep running, except exclusive ones.">
+        <${Preview} path="/upgrade/back" body=${{}} version=${steps.map((s) => s.state).join()} show=${showRollback} />
+      <//>`}`;
 }
 
 const Latest = ({ upgrade: u }) => html`
@@ -33,7 +47,7 @@ export default function Upgrades() {
     .map((s) => html`<${State} value=${s.state} tone=${tones[s.state] ?? 'idle'} /><${Note} text="${s.from} to ${s.to}" /><${Note} text=${s.message} />`);
   return html`
     <${Page} title="Upgrades" lead="Nodes upgrade one at a time. A node that is not healthy afterward restores its old version."
-      actions=${upgrade && may('upgrades:write') && html`<${Buttons} upgrade=${upgrade} reload=${reload} />`}>
+      actions=${upgrade && may('upgrades:write') && html`<${Buttons} upgrade=${upgrade} nodes=${nodes} reload=${reload} />`}>
       <${Problem} error=${error?.kind !== 'not-found' && error} />
       ${upgrade && html`<${Latest} upgrade=${upgrade} />`}
       <${Table} caption="Versions" rows=${synced ? nodes : undefined} columns=${[
