@@ -4,8 +4,22 @@
 const maxReloads = 3;
 const probeEvery = 1000;
 
+/**
+ * drafts keeps undeployed input across page changes and expired sessions. Each key names a user and a form. Files can
+ * contain passwords, so drafts stay in memory, and the browser asks before a reload discards them.
+ * @type {Map<string, object>}
+ */
+export const drafts = new Map();
+
+/** @param {string} selector selects text areas */
+const isEdited = (selector) => [...document.querySelectorAll(selector)].some((f) => f.value !== f.defaultValue);
+
 // hasInput reports whether leaving the page would discard the user's input.
-export const hasInput = () => !!document.querySelector('dialog[open]') || [...document.querySelectorAll('textarea')].some((field) => field.value !== field.defaultValue);
+export const hasInput = () => drafts.size > 0 || !!document.querySelector('dialog[open]') || isEdited('textarea');
+
+addEventListener('beforeunload', (event) => {
+  if (drafts.size > 0 || isEdited('dialog[open] textarea')) event.preventDefault();
+});
 
 // reloadWhenPossible reloads the page once the node responds, and returns a function that cancels the reload.
 // The reload count is stored in history.state, which survives reloads.

@@ -1,5 +1,6 @@
 // Edits the files of an app's project and deploys them, after showing the changes.
 import { call } from '../api.js';
+import { drafts } from '../boot.js';
 import { Code } from '../code.js';
 import { useLoad, useSession } from '../state.js';
 import { Field, html, link, Loading, Problem, useMemo, useRef, useState } from '../ui.js';
@@ -11,10 +12,6 @@ const origins = {
   adjusted: 'Your file, with the values from variables, other files and later changes filled in.',
   generated: 'Generated from the revision, without your comments.',
 };
-
-// drafts keeps edits across page changes and expired sessions. A draft is {base, edits}, where edits maps each path to
-// its new text, or to null if the file is deleted.
-const drafts = new Map();
 
 function fromProject({ project, spec, current }) {
   const texts = project.files.filter((f) => !f.omitted && !f.directory);
@@ -109,12 +106,14 @@ function OtherFiles({ omitted, onAdd }) {
     </details>`;
 }
 
-export function Editor({ app, revision, onDone }) {
+// Editor opens `file`, or else the Compose file. Its draft is {base, edits}, where edits maps each path to its new text,
+// or to null if the file is deleted.
+export function Editor({ app, revision, file, onDone }) {
   const { role, user } = useSession();
   const owner = `${role} ${user} ${app.name} ${revision}`;
   const loaded = useBase(app, revision);
   const [outcome, setOutcome] = useState({});
-  const [opened, setOpened] = useState();
+  const [opened, setOpened] = useState(file);
   const form = useRef();
   const draft = drafts.get(owner);
   const input = draft ?? { base: loaded.data, edits: new Map() };
@@ -164,7 +163,6 @@ export function Editor({ app, revision, onDone }) {
   const saved = savedText(base, path);
   const deleted = edits.get(path) === null;
   const isMain = path === base.main;
-  // The hidden text areas keep the page from reloading while a file that is not shown has edits.
   return html`
     <form class="stack" ref=${form} onSubmit=${(event) => { event.preventDefault(); review({}); }}>
       ${draft && base.current !== app.revision && !outcome.busy && html`
@@ -174,7 +172,6 @@ export function Editor({ app, revision, onDone }) {
         <${Code} key=${path} label="${isMain ? 'Compose file' : path} of revision ${base.revision}" hint=${base.hint}
           language=${isMain || /\.ya?ml$/.test(path) ? 'yaml' : 'text'}
           saved=${saved} value=${edits.get(path) ?? saved} onEdit=${(text) => edit(path, text)} findings=${findings} />`}
-      ${[...edits].map(([name, text]) => name !== path && html`<textarea key=${`draft ${name}`} hidden value=${text || name} />`)}
       <div class="actions">
         <button class=${outcome.plan ? '' : 'primary'} aria-disabled=${outcome.busy ? 'true' : null}>Show the changes</button>
         ${draft && html`<button type="button" onClick=${discard}>Discard my changes</button>`}

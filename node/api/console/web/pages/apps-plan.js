@@ -61,10 +61,10 @@ function Line({ text }) {
 }
 
 // Diff lists changed keys with their old and new values, and changed files with their lines.
-export function Diff({ changes }) {
+export function Diff({ changes, label = 'Changes' }) {
   useStyle('pages/deploy.css');
   return html`
-    <ul class="card diff mono" aria-label="Changes">${changes.map(({ key, from, to, content, lines }) => html`
+    <ul class="card diff mono" aria-label=${label}>${changes.map(({ key, from, to, content, lines }) => html`
       <li>
         <strong>${visible(content ? `${key}: ${content} changed` : key)}</strong>
         ${from !== undefined && html`<${Old} text=${from} />`}
@@ -116,7 +116,7 @@ export function Review({ outcome: { plan, busy, error, quotes, choices }, deploy
   const diff = plan.deployment.summary ?? plan.deployment.diff;
   const lack = missing?.length > 0 && {
     detail: `App ${app} requires secrets or configs that do not exist: ${missing.join(', ')}.`,
-    hint: 'Add them on the page Secrets and configs, then show the plan again.',
+    hint: 'Add them on the page Secrets and configs, then return here and show the plan again. Your files are kept.',
   };
   return html`
     <section>
@@ -124,7 +124,9 @@ export function Review({ outcome: { plan, busy, error, quotes, choices }, deploy
       ${diff?.length > 0 && html`<${Diff} changes=${diff} />`}
       <${Plan} deployment=${plan.deployment} />
       <${Notes} notes=${notesOf(plan)} warnings=${plan.warnings} />
-      ${lack ? html`<${Problem} error=${lack} />` : html`
+      ${lack ? html`
+        <${Problem} error=${lack} />
+        <div class="actions"><a class="button" href="#/secrets">Open Secrets and configs</a></div>` : html`
         <div class="actions">
           <button class="primary" aria-disabled=${busy ? 'true' : null} onClick=${() => busy || deploy()}>${busy ? 'Deploying…' : `Deploy ${app}`}</button>
           ${plan.removable?.map((path) => option(`Also remove old files: ${path}`, { remove: [...(choices?.remove ?? []), path] }))}

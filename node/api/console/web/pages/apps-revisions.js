@@ -5,17 +5,27 @@ import { appPath, RollBack } from './apps-changes.js';
 import { Diff } from './apps-plan.js';
 import { actionsColumn, Loaded, Select } from './records.js';
 
+/** @param {{path: string, change: string, lines?: string}} file */
+const describeFile = ({ path, change, lines }) => ({ key: change === 'edited' ? path : `${path} (${change})`, lines });
+
 function Compare({ app, numbers, from }) {
   const [pair, setPair] = useState({ from, to: numbers[0] });
   const { data, error } = useLoad(`${appPath(app.name)}/diff?${new URLSearchParams(pair)}`);
+  const files = useLoad(may('configs:read', app.name) && `${appPath(app.name)}/project/diff?${new URLSearchParams(pair)}`);
   const choice = (name, label) => html`
     <${Select} label=${label} options=${numbers.map((n) => [n, `Revision ${n}`])} initial=${pair[name]} onChange=${(e) => setPair({ ...pair, [name]: e.target.value })} />`;
+  const changes = data?.summary ?? data?.changes;
   return html`
     <${Section} title="Compare">
       <div class="row">${choice('from', 'From')}${choice('to', 'To')}</div>
       <${Problem} error=${error} />
       ${!data && !error && html`<${Loading} />`}
-      ${data && (data.changes.length ? html`<${Diff} changes=${data.summary ?? data.changes} />` : html`<p class="empty">No differences${may('configs:read') ? '' : ' that your role can see'}.</p>`)}
+      ${changes?.length > 0 && html`<${Diff} changes=${changes} />`}
+      ${changes?.length === 0 && html`<p class="empty">No value differs${may('configs:read') ? '' : ' that your role can see'}.</p>`}
+      <${Problem} error=${files.error?.kind !== 'not-found' && files.error} />
+      ${files.data?.length > 0 && html`
+        <h3>Changed files</h3>
+        <${Diff} label="Changed files" changes=${files.data.map(describeFile)} />`}
     <//>`;
 }
 

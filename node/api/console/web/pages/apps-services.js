@@ -2,7 +2,7 @@
 import { may, useCluster, useLoad } from '../state.js';
 import { html, imageName, link, Note, size, State, Table, Time, useId, useState, useTick } from '../ui.js';
 import { Restart, Scale, StopOrStart } from './apps-changes.js';
-import { total } from './apps-status.js';
+import { readyOf, total } from './apps-status.js';
 
 // useStats returns a function that returns the usage of the containers matching a predicate.
 export function useStats() {
@@ -44,9 +44,11 @@ function Instances({ app, service, instances, statsOf }) {
 }
 
 // stateOf returns a service's state and its tone. A job that has finished or waits for its next run is not missing.
-function stateOf(app, { wanted, good, down, stopped }, instances) {
-  if (app.state === 'Stopped' || stopped || !wanted) return ['Stopped', 'idle'];
+function stateOf(app, { mode, wanted, good, crashing, down, stopped }, instances) {
+  if (app.state === 'Stopped' || stopped) return ['Stopped', 'idle'];
+  if (!wanted) return [mode === 'global' ? 'No nodes' : 'Scaled to 0', 'idle'];
   if (down) return ['Down', 'bad'];
+  if (crashing) return ['Failing', 'bad'];
   if (good < wanted) return app.state === 'Deploying' ? ['Starting', 'busy'] : ['Degraded', 'warn'];
   if (instances.every((i) => i.state === 'Idle')) return ['Idle', 'idle'];
   return instances.every((i) => i.completed) ? ['Completed', 'idle'] : ['Running', 'ok'];
@@ -54,14 +56,14 @@ function stateOf(app, { wanted, good, down, stopped }, instances) {
 
 function Service(props) {
   const { app, service, instances, statsOf, serving, onDone } = props;
-  const { name, good, wanted } = service;
+  const { name, wanted } = service;
   const [open, setOpen] = useState(app.services.length === 1);
   const id = useId();
   const current = instances.some((i) => i.state !== 'Lost') ? instances.filter((i) => i.state !== 'Lost') : instances;
   const [state, tone] = stateOf(app, service, current);
   const write = may('apps:write', app.name), change = { app, service: name, onDone };
   const facts = [
-    ['Ready', tone !== 'idle' && `${good} of ${wanted}`],
+    ['Ready', tone !== 'idle' && `${readyOf(service)} of ${wanted}`],
     ['Nodes', [...new Set(current.map((i) => i.node_name).filter(Boolean))].sort().join(', ')],
     ['Image', imageName(service.image)],
     ...usageColumns(statsOf).map((column) => [column.title, column.cell(instances)]),
@@ -78,7 +80,7 @@ function Service(props) {
           <div class="actions">
             ${may('logs:read', app.name) && html`<a class="button" href=${link('logs', { app: app.name, service: name })} aria-label="Logs of ${name}">Logs</a>`}
             ${write && serving && service.mode !== 'global' && html`<${Scale} ...${change} spec=${serving} />`}
-            ${write && state !== 'Stopped' && html`<${Restart} ...${change} />`}
+            ${write && state !== 'Stopped' && wanted > 0 && html`<${Restart} ...${change} />`}
             ${write && app.state !== 'Stopped' && html`<${StopOrStart} key="power" ...${change} />`}
           </div>
           <${Instances} ...${props} />

@@ -1,22 +1,32 @@
 // The top of an app's page: its state, what is wrong, and what to do.
-import { isIdle, may, useCluster } from '../state.js';
+import { isIdle, may, useCluster, useLoad } from '../state.js';
 import { announce, html, link, useEffect, Words } from '../ui.js';
+import { appPath } from './apps-changes.js';
 import { folded, visible } from './logs-text.js';
 
 const MAX_SERVICES = 3;
 const MAX_LINES = 5;
+const MAX_FILES = 5;
 
 export const total = (list, number) => list.reduce((sum, item) => sum + number(item), 0);
 
+/**
+ * readyOf counts a service's ready instances, without those that only run between two crashes.
+ * @param {{good: number, crashing?: number}} service
+ */
+export const readyOf = ({ good, crashing = 0 }) => good - crashing;
+
 function summary({ name, state, failing, revision, running_revision: good, services }, instances) {
-  const ready = `${total(services, (s) => s.good)} of ${total(services, (s) => s.wanted)} instances are ready`;
+  const ready = `${total(services, readyOf)} of ${total(services, (s) => s.wanted)} instances are ready`;
   // A job that has finished or waits for its next run is ready, but the overview does not count it as running.
   const idle = instances.filter((i) => isIdle(i) && !i.halted).length;
   const idleNote = idle > 0 ? `, including ${idle} idle` : '';
   return {
-    Running: `App ${name} is ${failing ? 'failing' : 'running'}: revision ${revision}, ${ready}${idleNote}.`,
+    Running: failing
+      ? `App ${name} is failing: revision ${revision}.`
+      : `App ${name} is running: revision ${revision}, ${ready}${idleNote}.`,
     Stopped: `App ${name} is stopped.`,
-    Deploying: `Revision ${revision} is being ${services.every((s) => s.good >= s.wanted) ? 'rolled out and watched for failures' : 'deployed'}: ${ready}.`,
+    Deploying: `Revision ${revision} is being ${services.every((s) => readyOf(s) >= s.wanted) ? 'rolled out and watched for failures' : 'deployed'}: ${ready}.`,
     RollingBack: `Revision ${revision} failed and is being rolled back to revision ${good}: ${ready}.`,
     RolledBack: `Revision ${revision} failed and was rolled back to revision ${good}.`,
     Paused: `Revision ${revision} failed: ${ready}.`,
@@ -40,7 +50,11 @@ function remedy({ app, service, state, reason_code: code = '', node_name: node, 
   if (code === 'displaced') return 'It starts again when there is room: add a node, or stop another service.';
   if (code === 'impaired') return html`The cause is on ${board}, not in the service.`;
   if (state === 'Unhealthy') return html`Read ${logs}, and compare them with the health check in ${file}.`;
-  if (!['BackOff', 'Failed'].includes(state) && !(failures > 0 && state === 'Starting')) return null;
+  const restarted = failures > 0 && ['Starting', 'Running', 'Healthy'].includes(state);
+  if (!['BackOff', 'Failed'].includes(state) && !restarted) return null;
+  if (code === 'pull_unauthorized') {
+    return html`Check the image name in ${file}, and the registry's login in <a href="#/secrets">Secrets</a>.`;
+  }
   if (code.startsWith('pull_')) return html`Check the image name in ${file}, and that ${board} can reach the registry.`;
   return html`Read ${logs}, then fix the cause or change ${file}.`;
 }
@@ -50,8 +64,8 @@ const worst = (list) => list.find((i) => i.node && i.state !== 'Lost') ?? list.f
 
 const Lines = ({ log }) => log?.length > 0 && html`<pre>${folded(log.map(visible)).slice(-MAX_LINES).join('\n')}</pre>`;
 
-function Trouble({ service: { name, down, good, wanted }, instance }) {
-  const text = down ?? `${name} has ${good} of ${wanted} instances ready`;
+function Trouble({ service: { name, down, good, crashing, wanted }, instance }) {
+  const text = down ?? (crashing ? `${name} keeps crashing` : `${name} has ${good} of ${wanted} instances ready`);
   return html`
     <li>
       <p><strong><${Words} text=${text} />.</strong></p>
@@ -61,6 +75,28 @@ function Trouble({ service: { name, down, good, wanted }, instance }) {
     </li>`;
 }
 
+/**
+ * NextSteps links to the output of a failed revision, and to the files that it has changed.
+ * @param {{app: {name: string, state: string, revision: number, running_revision: number}}} props
+ */
+function NextSteps({ app: { name, state, revision, running_revision: good } }) {
+  const mayEdit = may('apps:write', name);
+  const comparable = good > 0 && good !== revision;
+  const diff = useLoad(mayEdit && comparable && `${appPath(name)}/project/diff?from=${good}&to=${revision}`);
+  const tab = (label, query) => html`<a href="${link('apps', name)}?${new URLSearchParams(query)}">${label}</a>`;
+  const edited = diff.data?.filter((f) => f.change !== 'removed').slice(0, MAX_FILES) ?? [];
+  const files = edited.map(({ path }, i) => [i > 0 && ' or ', tab(path, { tab: 'compose', revision, file: path })]);
+  const filesUnknown = !comparable || diff.error;
+  const hasOutput = state === 'RolledBack' && may('logs:read', name);
+  return html`
+    <p>
+      ${hasOutput && html`Read <a href=${link('logs', { app: name, replaced: 1 })}>the output of the replaced containers</a>. `}
+      ${comparable && html`See ${tab(`what revision ${revision} changed`, { tab: 'revisions' })}. `}
+      ${files.length > 0 && html`Fix the cause in ${files}.`}
+      ${mayEdit && filesUnknown && html`Fix the cause in ${tab('the Compose file', { tab: 'compose', revision })}.`}
+    </p>`;
+}
+
 // If brief is set, the details are collapsed, which leaves room for the rest of the page.
 export function Status({ app, instances, brief }) {
   const cluster = useCluster();
@@ -68,20 +104,21 @@ export function Status({ app, instances, brief }) {
   const alerts = [...cluster.alerts, ...closedPorts].filter((a) => a.app === app.name && !['AppDown', 'UpdateFailed'].includes(a.kind));
   const text = summary(app, instances);
   useEffect(() => announce(text), [text]);
+  const explains = (service, i) => service.crashing || !['Running', 'Healthy'].includes(i.state);
   // A service on a lost node comes first, because it is the likely cause of other failures.
-  const troubles = app.services.filter((s) => s.good < s.wanted && app.state !== 'Stopped')
-    .map((service) => ({ service, instance: worst(instances.filter((i) => i.service === service.name && !i.completed && remedy(i))) }))
+  const troubles = app.services.filter((s) => readyOf(s) < s.wanted && app.state !== 'Stopped')
+    .map((service) => ({ service, instance: worst(instances.filter((i) => i.service === service.name && !i.completed && explains(service, i) && remedy(i))) }))
     .filter((t) => t.instance).sort((a, b) => (b.instance.state === 'Lost') - (a.instance.state === 'Lost'));
   // A service that is only starting or stopping has no remedy, but the notice must still name it.
   const waiting = app.state === 'Deploying' ? app.services.filter((s) => s.down && !troubles.some((t) => t.service === s)) : [];
   const failed = ['RolledBack', 'Paused'].includes(app.state);
   const calm = alerts.some((a) => a.severity !== 'info') ? 'warn' : 'ok';
-  const tone = app.failing || app.services.some((s) => s.down) ? 'bad' : { Running: calm, Stopped: 'idle', Deploying: 'busy', RollingBack: 'busy' }[app.state] ?? 'warn';
-  const explained = troubles.length > 0 && ['Degraded', 'Paused'].includes(app.state);
+  const tone = app.failing || app.services.some((s) => s.down || s.crashing) ? 'bad' : { Running: calm, Stopped: 'idle', Deploying: 'busy', RollingBack: 'busy' }[app.state] ?? 'warn';
+  const explained = troubles.length > 0 && ['Running', 'Degraded', 'Paused'].includes(app.state);
   const details = html`
     ${app.reason && !explained && html`<p><${Words} text=${app.reason} /></p><${Lines} log=${troubles.some((t) => t.instance.log?.length) && app.state !== 'RolledBack' ? [] : app.log} />`}
     ${app.reason && explained && !troubles.some((t) => t.instance.log?.length) && html`<${Lines} log=${app.log} />`}
-    ${failed && !troubles.length && may('apps:write', app.name) && html`<p>Fix the cause in <a href="${link('apps', app.name)}?tab=compose&revision=${app.revision}">the Compose file</a>.</p>`}
+    ${failed && !troubles.length && html`<${NextSteps} app=${app} />`}
     ${waiting.slice(0, MAX_SERVICES).map((s) => html`<p><${Words} text=${s.down} />.</p>`)}
     ${app.unreachable?.map((line) => html`<p>${line}</p>`)}
     ${troubles.length + alerts.length > 0 && html`

@@ -8,7 +8,7 @@ import { Notes } from './apps-plan.js';
 import { Revisions } from './apps-revisions.js';
 import { Rules } from './apps-rules.js';
 import { Services, usageColumns, useStats } from './apps-services.js';
-import { Status } from './apps-status.js';
+import { readyOf, Status } from './apps-status.js';
 import { useRecordsStyle } from './records.js';
 
 function List() {
@@ -22,7 +22,7 @@ function List() {
       <${Table} caption="Apps" rows=${synced ? apps : undefined} empty="No apps found.${deploy ? ' Deploy a Compose file to create one.' : ''}" columns=${[
         { title: 'App', cell: (a) => html`<a href=${link('apps', a.name)}>${a.name}</a>` },
         { title: 'State', cell: (a) => html`<${State} value=${appState(a)} /><${Note} text=${a.reason} />` },
-        { title: 'Services', cell: (a) => html`<div class="row">${a.services.map((s) => html`<span class="tag">${s.name} ${s.good}/${s.wanted}</span>`)}</div>` },
+        { title: 'Services', cell: (a) => html`<div class="row">${a.services.map((s) => html`<span class="tag">${s.name} ${readyOf(s)}/${s.wanted}</span>`)}</div>` },
         ...usageColumns((a) => stats((c) => c.labels?.['io.piccolo.app'] === a.name)),
         { title: 'Revision', class: 'num', cell: (a) => html`${a.revision} <span class="muted">· <${Time} value=${a.created_at} /></span>` },
       ]} />
@@ -71,7 +71,8 @@ function App({ name, query }) {
     Services: html`<${Services} ...${change} instances=${instances} serving=${serving} /><${Addresses} endpoints=${detail.data?.endpoints} />`,
     Charts: html`<${Usage} app=${name} />`,
     Rules: html`<${Rules} app=${live} />`,
-    ...(write && { Compose: html`<${Editor} key=${query.get('revision')} ...${change} revision=${query.get('revision')} />` }),
+    ...(write && { Compose: html`
+      <${Editor} key=${String(query)} ...${change} revision=${query.get('revision')} file=${query.get('file')} />` }),
     Revisions: html`<${Revisions} ...${change} revisions=${revisions} />`,
   };
   const current = Object.keys(tabs).find((title) => title.toLowerCase() === query.get('tab')) ?? 'Services';

@@ -1,4 +1,5 @@
 // Collects the chosen or dropped files for upload, as {path, file}.
+import { now } from '../state.js';
 import { size } from '../ui.js';
 
 const SKIPPED = new Set(['.git', '.hg', '.svn', '.idea', '.vscode', '.venv', 'node_modules', '__pycache__', '.DS_Store', 'Thumbs.db']);
@@ -72,7 +73,7 @@ export async function readProject({ files, skipped }, limit) {
   const standard = STANDARD_NAMES.find((name) => paths.includes(name));
   const copies = await Promise.all(files.map(async (f) => ({ path: f.path, file: new Blob([await f.file.arrayBuffer()]) })));
   const main = standard ? '' : candidates.find((path) => !path.includes('/')) ?? candidates[0];
-  return { folder, files: copies, bytes, skipped: [...skipped].sort(), candidates, standard, main };
+  return { folder, files: copies, bytes, skipped: [...skipped].sort(), candidates, standard, main, readAt: now() };
 }
 
 // defaultName derives the app name from the folder name, as Compose does. It returns '' if the files set a name.

@@ -1,8 +1,9 @@
 // The deploy page: choose a Compose file, review the plan, confirm.
 import { call } from '../api.js';
+import { drafts } from '../boot.js';
 import { Code } from '../code.js';
 import { useSession } from '../state.js';
-import { count, Field, html, link, Page, size, useEffect, useLayoutEffect, useRef, useState, useStyle } from '../ui.js';
+import { count, Field, html, link, Page, size, Time, useEffect, useLayoutEffect, useRef, useState, useStyle } from '../ui.js';
 import { addChoices, Review } from './apps-plan.js';
 import { checkSize, chosen, defaultName, dropped, quotedLines, readProject } from './deploy-files.js';
 
@@ -26,15 +27,15 @@ function upload(input, limit, dryRun, choices) {
   return call('POST', `/console/deploy?${addChoices(new URLSearchParams(query), choices)}`, form);
 }
 
-// drafts keeps undeployed input across page changes and expired sessions.
-const drafts = new Map();
-
 // useDeploy holds the input and the outcome of the latest step: {busy}, {plan} or {error, quotes}.
 // Each edit discards the plan, so that only a reviewed plan can be deployed.
 function useDeploy({ upload_limit: limit, user, role }) {
   const owner = `${role} ${user}`;
   const [input, setInput] = useState(drafts.get(owner) ?? { text: '', name: '', env: '', project: null });
-  useLayoutEffect(() => { drafts.set(owner, { ...input, name: keptName(input), project: null }); }, [input]);
+  useLayoutEffect(() => {
+    if (input.project || input.text || input.env) drafts.set(owner, input);
+    else drafts.delete(owner);
+  }, [input]);
   const [outcome, setOutcome] = useState({});
   const newest = useRef(0);
   // A layout effect is cleaned up at once, so an answer that arrives after the user has left cannot navigate to the app.
@@ -107,11 +108,11 @@ function Chooser({ label, id, onFiles, ...attributes }) {
 
 function Project({ input, edit }) {
   const { project } = input;
-  const { folder, files, bytes, skipped, candidates, standard, main } = project;
+  const { folder, files, bytes, skipped, candidates, standard, main, readAt } = project;
   const forget = () => { document.querySelector('.drop button').focus(); edit({ project: null, name: keptName(input) }); };
   return html`
     <div class="section-head">
-      <p><strong>${folder || main || standard}</strong> <span class="muted">${count(files.length, 'file')}, ${size(bytes)}${skipped.length > 0 && `; skipped: ${skipped.join(', ')}`}</span></p>
+      <p><strong>${folder || main || standard}</strong> <span class="muted">${count(files.length, 'file')}, ${size(bytes)}, read <${Time} value=${readAt} />${skipped.length > 0 && `; skipped: ${skipped.join(', ')}`}</span></p>
       <button type="button" class="small" onClick=${forget}>Paste a file instead</button>
     </div>
     ${files.length > 1 && html`<details><summary>Files to upload</summary><ul class="mono">${files.map((f) => html`<li>${f.path}</li>`)}</ul></details>`}
@@ -128,6 +129,7 @@ export default function Deploy() {
   const session = useSession();
   const { input, outcome, edit, plan, open, deploy } = useDeploy(session);
   const over = useDrop(open);
+  const [hadVariables] = useState(input.env !== '');
   const bind = (name) => ({ name, value: input[name], autocapitalize: 'off', autocomplete: 'off', spellcheck: false, onInput: (e) => edit({ [name]: e.target.value }) });
   const submit = (event) => { event.preventDefault(); if (!outcome.busy) plan(); };
   return html`
@@ -143,9 +145,9 @@ export default function Deploy() {
         ${input.project ? html`<${Project} input=${input} edit=${edit} />` : html`
           <${Code} label="Or paste a Compose file" placeholder=${EXAMPLE} value=${input.text} onEdit=${(text) => edit({ text })} findings=${outcome.error?.findings} />`}
         <${Field} label="App name" hint="Leave empty if the file sets a name. An existing app with this name is updated." ...${bind('name')} />
-        <details>
+        <details open=${hadVariables}>
           <summary>Variables</summary>
-          <${Field} label="Variables for the file" hint="One NAME=value per line, as in .env."><textarea rows="3" ...${bind('env')} /><//>
+          <${Field} label="Variables for the file" hint="One NAME=value per line. They override .env."><textarea rows="3" ...${bind('env')} /><//>
         </details>
         <div class="actions">
           <button type="submit" class=${outcome.plan ? '' : 'primary'} aria-disabled=${outcome.busy ? 'true' : null}>${outcome.busy && !outcome.plan ? 'Reading…' : 'Show the plan'}</button>

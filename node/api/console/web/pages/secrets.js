@@ -6,6 +6,7 @@ import { actionsColumn, Loaded, UsedBy, useOutcome, useRecordsStyle } from './re
 
 const MAX_BYTES = 256 << 10;
 const pathOf = (kind, name) => `/${kind}s/${encodeURIComponent(name)}`;
+const isLogin = (kind, file) => kind === 'secret' && !file.app && file.name.startsWith('registry-');
 const mayChange = (file) => !file?.app && may('apps:write', everyApp);
 
 async function contentOf(form) {
@@ -37,9 +38,12 @@ function Store({ kind, file, text, done }) {
     done(changed ? `Stored ${kind} ${name}.` : `The content of ${kind} ${name} is unchanged.`);
   };
   const words = file ? { label: 'Change', name: `Change ${kind} ${file.name}`, title: `Change ${kind} ${file.name}` } : { label: `Add a ${kind}` };
+  const loginHint = kind === 'secret'
+    ? ' For the login of a registry, name it `registry-HOST`, with `_` before a port, and enter `USER:PASSWORD`.'
+    : '';
   const effect = file
     ? `The old content is not kept.${file.used_by?.length ? ` The services of ${file.used_by.join(', ')} that use it are updated.` : ''}`
-    : `To use it, declare it under \`${kind}s\` in a Compose file, with \`external: true\`.`;
+    : `To use it, declare it under \`${kind}s\` in a Compose file, with \`external: true\`.${loginHint}`;
   return html`
     <${ConfirmButton} ...${words} effect=${effect} run=${run}>
       ${!file && html`<${Field} label="Name" name="name" required autocapitalize="none" autocomplete="off" />`}
@@ -54,11 +58,13 @@ function Files({ kind, title }) {
   const [outcome, report] = useOutcome();
   const done = (text) => { report(text); files.reload(); };
   const name = (f) => (kind === 'config' && may('configs:read') ? html`<a href=${link('secrets', f.name)}>${f.of ?? f.name}</a>` : f.of ?? f.name);
+  const usedBy = (f) => (isLogin(kind, f) && !f.used_by?.length ? 'image pulls' : html`<${UsedBy} apps=${f.used_by} />`);
   const buttons = (f) => mayChange(f) && html`
     <div class="actions">
       ${kind === 'secret' && html`<${Store} kind=${kind} file=${f} done=${done} />`}
       ${!f.used_by?.length && html`
-        <${ConfirmButton} label="Remove" name="Remove ${kind} ${f.name}" title="Remove ${kind} ${f.name}?" danger effect="This cannot be undone."
+        <${ConfirmButton} label="Remove" name="Remove ${kind} ${f.name}" title="Remove ${kind} ${f.name}?" danger
+          effect="${isLogin(kind, f) ? 'Nodes can no longer pull images with this login. ' : ''}This cannot be undone."
           run=${() => call('DELETE', pathOf(kind, f.name)).then(() => done(`Removed ${kind} ${f.name}.`))} />`}
     </div>`;
   return html`
@@ -66,7 +72,7 @@ function Files({ kind, title }) {
       ${outcome}
       <${Loaded} from=${files} caption=${title} empty="No ${kind}s found." columns=${[
         { title: 'Name', cell: (f) => html`${name(f)}<${Note} text=${f.app && `deployed with ${f.app}`} />` },
-        { title: 'Used by', cell: (f) => html`<${UsedBy} apps=${f.used_by} />` },
+        { title: 'Used by', cell: usedBy },
         { title: 'Size', class: 'num', cell: (f) => size(f.bytes) },
         { title: 'Stored', cell: (f) => html`<${Time} value=${f.created_at} /> <span class="muted">by ${f.by}</span>` },
         files.data?.some(mayChange) && actionsColumn(buttons),
