@@ -149,6 +149,8 @@ func (p *planner) awaitsData(q request) string {
 		return "its data is on " + p.nameOf(data.node)
 	case q.def == &s.def && s.app.moving() && !moves && !data.preparedFor(s.app.def.Revision):
 		return waitRevision
+	case q.def == &s.def && s.changed && !moves && p.awaitsSnapshot(s.app):
+		return waitRevision
 	}
 	return ""
 }

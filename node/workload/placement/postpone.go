@@ -12,13 +12,24 @@ func (data dataState) postpones(a *app) bool {
 	return data.postponed && a.rollout.State == workload.RolloutUpdating && !data.preparedFor(a.def.Revision)
 }
 
-// postponed reports whether the service's data keeps it from being updated, and fails the update if that will not
-// change.
+// awaitsSnapshot reports whether some of the app's data is not prepared for its update. That holds back all its
+// services, because one that mounts nothing can still migrate the tables of a database.
+func (p *planner) awaitsSnapshot(a *app) bool {
+	if a.rollout.State != workload.RolloutUpdating {
+		return false
+	}
+	return slices.ContainsFunc(a.services, func(s *service) bool {
+		return p.dataStateOf(s, s.def.Spec, a.def.Volumes).postpones(a)
+	})
+}
+
+// postponed reports whether the app's data keeps the service from being updated, and fails the update if that will
+// not change.
 func (p *planner) postponed(s *service) bool {
 	a := s.app
 	data := p.dataStateOf(s, s.def.Spec, a.def.Volumes)
 	if data.failure == "" || a.rollout.State != workload.RolloutUpdating {
-		return data.postpones(a)
+		return p.awaitsSnapshot(a)
 	}
 	converts := s.good != nil && slices.ContainsFunc(s.def.Spec.Mounts, a.converts)
 	switch {
@@ -39,6 +50,9 @@ func (p *planner) postponed(s *service) bool {
 // preparing reports whether a rollout waits for the service's protected data to be set up, or for its snapshot.
 func (p *planner) preparing(s *service) bool {
 	data := p.dataStateOf(s, s.def.Spec, s.app.def.Volumes)
+	if s.changed && p.awaitsSnapshot(s.app) {
+		return true
+	}
 	return s.app.moving() && (data.unprepared || !data.preparedFor(s.app.def.Revision))
 }
 

@@ -31,6 +31,25 @@ func TestPostponedUpdateStopsNothing(t *testing.T) {
 	same(t, "serving", s.serving("shop", "db")["v2"], 1)
 }
 
+// A service without a mount can migrate the tables of a database.
+func TestOtherServicesWaitForTheSnapshot(t *testing.T) {
+	with := func(others ...workload.Service) workload.App {
+		return app("shop", append(others, shop("v1").Services...)...)
+	}
+	s := onDisk(t, with(service("api", "v1", 1)))
+	s.deploy(mirrored(with(service("api", "v2", 1), service("migrate", "v2", 1))))
+	s.home(workload.Home{Node: "n-1", Dir: "/disk", Revision: 1, Postponed: true})
+	for range 100 {
+		same(t, "moves", len(s.turn().Moves), 0)
+	}
+	s.home(workload.Home{Node: "n-1", Dir: "/disk", Revision: 2})
+	for range 10 {
+		s.turn()
+		same(t, "databases", s.serving("shop", "db")["v1"], 1)
+	}
+	same(t, "rollout", state(s, "shop"), workload.RolloutDone)
+}
+
 func TestCreatingADiskIsNoOutage(t *testing.T) {
 	s, a := three(), mirrored(shop("v1"))
 	s.deploy(a)

@@ -49,11 +49,14 @@ type Service struct {
 	mu sync.Mutex
 	// trials holds, by disk ID, the updates whose services this leader has not seen serving since their snapshot.
 	trials map[string]trial
+	// failing holds, by disk ID, the updates whose snapshot this leader could not take yet.
+	failing map[string]failingSnapshot
 }
 
 // New adds the history to a node's control plane.
 func New(h *feature.Host, places *place.Service, disks *disk.Service, backups *volumebackup.Service) *Service {
 	s := &Service{h: h, places: places, disks: disks, backups: backups, trials: map[string]trial{}}
+	s.failing = map[string]failingSnapshot{}
 	s.updates = feature.Open[updates](h, records.Kind{
 		Prefix: "diskupdates", Tag: "disk-updates", Noun: "protected volume", List: "piccolo volume ls", Format: 2,
 	})

@@ -32,6 +32,10 @@ type updates struct {
 	Spec string `json:"spec"`
 	// Snapshots is ordered from oldest to newest.
 	Snapshots []updateSnapshot `json:"snapshots,omitempty"`
+	// AppSpec identifies all containers of the revision. Deploy is the snapshot before the last update that replaced only
+	// containers that do not mount the disk.
+	AppSpec string `json:"app_spec,omitempty"`
+	Deploy  string `json:"deploy,omitempty"`
 }
 
 // updateSnapshot is a snapshot of the data as the containers with a certain Spec left it.
@@ -59,11 +63,24 @@ func usersOf(app workload.App, r disk.Record) (services []string, spec string) {
 		}
 	}
 	services = slices.Compact(slices.Sorted(slices.Values(services)))
+	return services, specOf(app, services)
+}
+
+// appSpec returns a digest of the specs of all containers of a revision.
+func appSpec(app workload.App) string {
+	var services []string
+	for _, s := range app.Services {
+		services = append(services, s.Name)
+	}
+	return specOf(app, services)
+}
+
+func specOf(app workload.App, services []string) string {
 	sum := sha256.New()
 	for _, name := range services {
 		fmt.Fprintln(sum, name, app.Service(name).Spec.Hash())
 	}
-	return services, fmt.Sprintf("%.12x", sum.Sum(nil))
+	return fmt.Sprintf("%.12x", sum.Sum(nil))
 }
 
 // homes limits each disk to the revision that prepareUpdate has admitted, so that no new container changes the data
@@ -79,7 +96,9 @@ func (s *Service) homes() map[string]workload.Home {
 		for _, app := range s.h.Apps() {
 			if app.Name == r.App && app.Revision != home.Revision {
 				_, spec := usersOf(app, r)
-				home.Postponed = spec != row.Value.Spec // prepareUpdate stops the services once it has their images
+				// prepareUpdate stops the disk's services, if it must, once it has their images.
+				home.Postponed = spec != row.Value.Spec || appSpec(app) != row.Value.AppSpec
+				home.Failure = s.snapshotFailure(r.ID, app.Revision)
 			}
 		}
 		for _, key := range r.Keys() {
@@ -94,6 +113,7 @@ func (s *Service) prepareUpdates(ctx context.Context, w records.Writer) (again t
 	disks := s.disks.All()
 	for _, row := range s.updates.All() {
 		if !slices.ContainsFunc(disks, func(r disk.Record) bool { return r.ID == row.Key }) {
+			s.forgetFailure(row.Key)
 			if w.Commit(ctx, s.updates.Delete(row.Key, row.Revision)) != nil {
 				again = retryDelay
 			}
@@ -109,27 +129,58 @@ func (s *Service) prepareUpdates(ctx context.Context, w records.Writer) (again t
 	return again
 }
 
-// prepareUpdate first pulls the images and takes a snapshot if the revision replaces a container that uses the disk.
+// prepareUpdate takes a snapshot if the revision replaces a container. If that container uses the disk, it first pulls
+// the images and stops the disk's services.
 func (s *Service) prepareUpdate(ctx context.Context, w records.Writer, r disk.Record, app workload.App) error {
 	row, known := s.updates.Get(r.ID)
-	next := updates{Revision: app.Revision, Snapshots: slices.Clone(row.Value.Snapshots)}
+	next := row.Value
+	next.Revision = app.Revision
+	next.Snapshots = slices.Clone(row.Value.Snapshots)
+	next.AppSpec = appSpec(app)
 	var services []string
 	services, next.Spec = usersOf(app, r)
-	if known && next.Revision == row.Value.Revision && next.Spec == row.Value.Spec {
+	sameRevision := next.Revision == row.Value.Revision
+	sameUsers := next.Spec == row.Value.Spec
+	sameApp := next.AppSpec == row.Value.AppSpec
+	if known && sameRevision && sameUsers && sameApp {
+		s.forgetFailure(r.ID)
 		return nil
 	}
 	save := func(ctx context.Context) error {
+		s.forgetFailure(r.ID)
 		return w.Commit(ctx, s.updates.Put(r.ID, row.Revision, next))
 	}
-	if !known || next.Spec == row.Value.Spec || r.Phase == state.Creating {
+	if !known || r.Phase == state.Creating || sameUsers && (sameApp || sameRevision) {
+		return save(ctx)
+	}
+	record, rollout, _ := s.h.Rollout(r.App)
+	wentBack := rollout.WentBack(record)
+	if !wentBack && rollout.State == workload.RolloutPaused && rollout.Revision == app.Revision {
+		s.forgetFailure(r.ID)
+		return nil // nothing is replaced until the user acts
+	}
+	if sameUsers {
+		// A disk without a writer cannot change, and must not keep the other services from being updated.
+		if !wentBack && !s.Missing(r) && s.reachable(r.Writer) {
+			name, err := s.snapshotWhileRunning(ctx, r, next.Deploy)
+			if err != nil {
+				return s.recordFailure(r, app, err)
+			}
+			next.Deploy = name
+		}
 		return save(ctx)
 	}
 
 	if s.Missing(r) {
 		return api.Unavailablef("the writer is missing") // its services cannot start anyway
 	}
-	if !s.prefetchForUpdate(ctx, r, app) {
-		return nil
+	if !wentBack { // a rollback waits for nothing
+		if pulled, _ := s.places.Prefetched(ctx, r.Writer, r.Keys(), app); !pulled { // the rollout reports a failure
+			return nil
+		}
+		if _, err := s.syncLogs(ctx, r, ""); err != nil {
+			return s.recordFailure(r, app, err)
+		}
 	}
 
 	// Stop the services, so that the snapshot has the data as the old containers left it.
@@ -143,7 +194,7 @@ func (s *Service) prepareUpdate(ctx context.Context, w records.Writer, r disk.Re
 		return store.ErrConflict
 	}
 
-	// Undoing a failed update makes the snapshot too. Without a snapshot, the update continues with a warning.
+	// Undoing a failed update makes the snapshot too.
 	made := updateSnapshot{Name: s.SnapshotName("update"), Spec: row.Value.Spec}
 	keptByUndo, err := s.undoTrial(ctx, w, r, next.Spec, made.Name)
 	if err != nil {
@@ -158,28 +209,30 @@ func (s *Service) prepareUpdate(ctx context.Context, w records.Writer, r disk.Re
 		s.trials[r.ID] = trial{term: w.Term, epoch: r.Epoch, app: app, services: services, before: made}
 	}
 	s.mu.Unlock()
-	if err == nil || keptByUndo {
+	switch {
+	case err == nil || keptByUndo:
 		next.Snapshots = append(next.Snapshots, made)
-	} else {
-		s.warn(r, err, "updating without a snapshot")
+	case wentBack: // the failed revision must not keep running
+		s.warn(r, err, "rolling back without a snapshot")
+	default:
+		return s.recordFailure(r, app, err)
 	}
 
 	next.Snapshots = s.unpinOldest(ctx, r, next.Snapshots)
 	return save(ctx)
 }
 
-// prefetchForUpdate pulls the images while the old containers still run, and reports whether the update may continue.
-// A rollback does not wait for images.
-func (s *Service) prefetchForUpdate(ctx context.Context, r disk.Record, app workload.App) bool {
-	record, rollout, _ := s.h.Rollout(r.App)
-	if rollout.WentBack(record) {
-		return true
+// snapshotWhileRunning takes the snapshot for an update that leaves the disk's services running, and removes the
+// previous one of that kind.
+func (s *Service) snapshotWhileRunning(ctx context.Context, r disk.Record, previous string) (name string, err error) {
+	name = s.SnapshotName("deploy")
+	if _, err := s.syncLogs(ctx, r, name); err != nil {
+		return "", err
 	}
-	if rollout.State == workload.RolloutPaused && rollout.Revision == app.Revision {
-		return false // nothing is replaced until the user acts
+	if previous != "" && previous != name {
+		s.askAll(ctx, r.Nodes(), r.ID, mirror.Query{Do: mirror.DoUnpin, Name: previous}, listTimeout)
 	}
-	pulled, _ := s.places.Prefetched(ctx, r.Writer, r.Keys(), app) // the rollout reports a failure
-	return pulled
+	return name, nil
 }
 
 // unpinOldest removes all but the newest keptUpdates snapshots from the nodes, and returns those that remain.
@@ -289,6 +342,7 @@ func (s *Service) RollBack(ctx context.Context, to workload.App, deploy func() e
 		row, _ := s.updates.Get(r.ID)
 		if err == nil {
 			_, row.Value.Spec = usersOf(to, r)
+			row.Value.AppSpec = appSpec(to)
 			err = records.Commit(ctx, s.updates.Put(r.ID, row.Revision, row.Value))
 		}
 		if err != nil {
