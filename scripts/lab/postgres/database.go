@@ -20,12 +20,12 @@ const (
 	startTimeout = 2 * time.Minute
 )
 
-// app takes the app's name, its image, its placement constraints and the definition of its volume. Frequent checkpoints keep
-// recovery short, and let faults hit them.
+// app takes the names of the app and its service, its image, its placement constraints and the definition of its volume.
+// Frequent checkpoints keep recovery short, and let faults hit them.
 const app = `
 name: %s
 services:
-  db:
+  %s:
     image: %s
     network_mode: host
     stop_signal: SIGINT
@@ -55,6 +55,8 @@ type Database struct {
 	App string
 	// From replaces Image, for a copy of it in a registry.
 	From string
+	// Service replaces the service's name, db.
+	Service string
 }
 
 // LoadImage loads Image on the hosts.
@@ -90,7 +92,7 @@ func (d Database) Deploy(ctx context.Context, constraints, volume string) error 
 
 // Apply deploys the app without creating the tables.
 func (d Database) Apply(ctx context.Context, constraints, volume string) error {
-	file := strings.NewReader(fmt.Sprintf(app, d.App, cmp.Or(d.From, Image), constraints, volume))
+	file := strings.NewReader(fmt.Sprintf(app, d.App, cmp.Or(d.Service, "db"), cmp.Or(d.From, Image), constraints, volume))
 	_, err := d.Lab.Run(ctx, file, "exec", d.Lab.Hosts[0].Name, "--", "piccolo", "deploy", "-f", "-")
 	return err
 }
