@@ -141,7 +141,7 @@ test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the long lab tests, th
 		$(foreach dir,$(call dirs,lab && long),'lab: lab $(dir) $(call tests,$(filter $(wildcard $(dir)/*_test.go),$(call tagged,lab && long)))') \
 		'chaos: make --no-print-directory chaos MINUTES=30' \
 		'chaos-data: make --no-print-directory chaos-data FAULTS=1000' \
-		'chaos-life: make --no-print-directory chaos-life OPERATIONS=300 FROM=06cac941' \
+		'chaos-life: make --no-print-directory chaos-life OPERATIONS=300 FROM=c40c538f' \
 		'two releases: bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo 0bffca2) -traffic=false -for 5m'
 
 lint: lint-tools ## Run gofmt, go vet, staticcheck, shellcheck and the portability and API checks
@@ -166,7 +166,7 @@ bench: build bin/piccolo-arm64 ## Measure the performance targets, or the groups
 
 bench-peers: build ## Compare Piccolo with its last release, Swarm, and Nomad if it is on the PATH; writes bin/peers.json (root)
 	scripts/deps lab rootfs peers
-	go run ./scripts/bench peers -binary bin/piccolo -previous $$(scripts/lab/build piccolo 06cac941) -json bin/peers.json -only '$(ONLY)'
+	go run ./scripts/bench peers -binary bin/piccolo -previous $$(scripts/lab/build piccolo c40c538f) -json bin/peers.json -only '$(ONLY)'
 
 figures: build ## Measure docs/benchmarks.json, and generate its page and the README's table; a second run resumes (root)
 	scripts/deps lab rootfs

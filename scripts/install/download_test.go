@@ -41,7 +41,7 @@ func TestDownloadedRelease(t *testing.T) {
 		l.awaitRelease(set)
 		l.contains(l.withoutGo("piccolo status"), set.Manifest.Version)
 	})
-	for format, commit := range []string{"0bffca2", "e8481b7", "b98d9ac4", "e9f9fefa", "06cac941"} {
+	for format, commit := range []string{"0bffca2", "e8481b7", "b98d9ac4", "e9f9fefa", "06cac941", "c40c538f"} {
 		t.Run(fmt.Sprintf("UpgradesFormat%d", format), func(t *testing.T) {
 			l := newLaptop(t, "trixie", "trixie")
 			l.startReleasedCluster(commit)

@@ -28,9 +28,10 @@ const (
 	format2 released = "b98d9ac4"
 	format3 released = "e9f9fefa"
 	format4 released = "06cac941"
+	format5 released = "c40c538f"
 )
 
-func releases() []released { return []released{format0, format1, format2, format3, format4} }
+func releases() []released { return []released{format0, format1, format2, format3, format4, format5} }
 
 func (r released) before(other released) bool {
 	return slices.Index(releases(), r) < slices.Index(releases(), other)
@@ -52,6 +53,7 @@ func moving(command string) []string {
 		"address ls":          {"holder", "nodes"},
 		"network ls":          {"endpoints"},
 		"key ls":              {"last_used"},
+		"token ls --admin":    {"last_used"},
 		"rule ls":             {"next", "values", "runs", "state"},
 		"volume ls":           {"bytes", "used"},
 		"volume show barn/db": {"bytes", "used", "ranges"},
@@ -83,7 +85,11 @@ func (r released) commands() []string {
 	if r == format3 {
 		return commands
 	}
-	return append(commands, "app history dairy", "app history pail", "backup archives pail/milk")
+	commands = append(commands, "app history dairy", "app history pail", "backup archives pail/milk")
+	if r == format4 {
+		return commands
+	}
+	return append(commands, "app history diary", "app history loft", "backup archives diary/days", "backup archives silo/grain")
 }
 
 // TestReleasedData checks that everything a release has stored opens with today's program: a master
@@ -142,7 +148,10 @@ func testReleasedData(t *testing.T, r released) {
 		c.checkFormat3(r)
 	}
 	if !r.before(format4) {
-		c.checkFormat4()
+		c.checkFormat4(r)
+	}
+	if !r.before(format5) {
+		c.checkFormat5(r)
 	}
 	c.expectWith(second, r.file(t, "anna.token"), ok("Logged in to cluster farm"), "piccolo", "login", "https://10.77.0.11", "--token-file", "-")
 	c.piccolo(second, ok("board2 +sub"), "node ls")
@@ -192,6 +201,8 @@ func (c *cluster) checkFormat1(r released) {
 		c.t.Fatal(err)
 	}
 	want := r.expected(c.t, "audit ls").([]any)
+	first := int(want[0].(map[string]any)["sequence"].(float64)) // the release listed its last 100 entries
+	audit = audit[min(len(audit), first-1):]
 	if err := lacks("audit ls", want, audit[:min(len(audit), len(want))], nil); err != nil {
 		c.t.Error(err)
 	}
@@ -248,7 +259,7 @@ func (c *cluster) checkFormat2(r released) {
 func (c *cluster) checkFormat3(r released) {
 	master, sub := c.Board(1), c.Board(2)
 	c.piccolo(master, ok(regexp.QuoteMeta("web: serving on [::]:8080")), "logs --previous mill/wheel")
-	afterBackup := map[released]string{format3: "2026-12-30T08:12:00Z", format4: "2026-12-31T18:58:00Z"}
+	afterBackup := map[released]string{format3: "2026-12-30T08:12:00Z", format4: "2026-12-31T18:58:00Z", format5: "2027-01-09T19:22:30Z"}
 	c.piccolo(master, ok(), "volume restore mill/sacks --as flour --key /root/recovery.key --at "+afterBackup[r])
 	c.expect(master, ok(), "bash", "-o", "pipefail", "-c", "piccolo volume export piccolo-mill-flour - | tar -xO ./noise | cmp - /srv/piccolo-apps/mill/sacks/noise")
 	for from, status := range map[*lab.Board]string{master: "403", sub: "401"} {
@@ -263,17 +274,23 @@ func (c *cluster) checkFormat3(r released) {
 	}
 }
 
+// anonymousVolumes returns the names of the old copy and of the volume in use of dairy/cellar.
+func (r released) anonymousVolumes() (old, current string) {
+	if r == format4 {
+		return "7ec570f4c3abb0df789cc11d98779fc556925ea0dbd1550b21a972b6c9f859fe",
+			"a3f579f7cdaa9b408c89a7615ab3f189dc45ed92dabfa50938822334b9efafa3"
+	}
+	return "6fc4c42390c7952c5f9343999262835a6ba5d69a3977041ce8f89bd6e0facf66",
+		"8626073a2cf281d77e397247d725fdc99398f4ae4102854bc165b08b9037b6c6"
+}
+
 // unpackVolumes creates the Podman volumes that format 4 refers to by their identity.
 func (c *cluster) unpackVolumes(r released) {
 	const storage = "/var/lib/containers/storage/volumes"
 	master, sub := c.Board(1), c.Board(2)
 	master.Exec("podman", "volume", "create", "piccolo-barn-uploads")
-	for _, name := range []string{
-		"piccolo-barn-uploads",
-		"piccolo-pail-milk",
-		"7ec570f4c3abb0df789cc11d98779fc556925ea0dbd1550b21a972b6c9f859fe",
-		"a3f579f7cdaa9b408c89a7615ab3f189dc45ed92dabfa50938822334b9efafa3",
-	} {
+	old, current := r.anonymousVolumes()
+	for _, name := range []string{"piccolo-barn-uploads", "piccolo-pail-milk", old, current} {
 		sub.Exec("podman", "volume", "create", name)
 	}
 	c.unpackReleased(master, r, "volumes1.tar.xz", storage)
@@ -282,7 +299,7 @@ func (c *cluster) unpackVolumes(r released) {
 
 // checkFormat4 checks what format 4 added: delivered files, directories in layers, anonymous volumes with their old
 // copies, and the backups of a volume that was deleted and created again.
-func (c *cluster) checkFormat4() {
+func (c *cluster) checkFormat4(r released) {
 	master, sub := c.Board(1), c.Board(2)
 	prints := func(command, want string) {
 		c.t.Helper()
@@ -292,9 +309,31 @@ func (c *cluster) checkFormat4() {
 	c.expect(sub, ok("/gone"), "find", "/srv/piccolo-apps/dairy", "-name", "gone")
 	prints("piccolo cp dairy/churn:/album /root/album >&2 && find /root/album -type f | wc -l", `^1001\b`)
 	prints("piccolo cp dairy/cellar:/data/state /root/state >&2 && cat /root/state", "^cellar-1")
-	prints("piccolo volume export dairy/cellar-7ec570f4 - | tar -xO ./state", "^cellar-2")
-	c.piccolo(master, ok(), "volume restore pail/milk --as cream --key /root/recovery.key --at 2026-12-31T19:00:00Z")
+	old, _ := r.anonymousVolumes()
+	prints("piccolo volume export dairy/cellar-"+old[:8]+" - | tar -xO ./state", "^cellar-2")
+	afterBackup := map[released]string{format4: "2026-12-31T19:00:00Z", format5: "2027-01-09T19:24:30Z"}
+	c.piccolo(master, ok(), "volume restore pail/milk --as cream --key /root/recovery.key --at "+afterBackup[r])
 	prints("piccolo volume export piccolo-pail-cream - | tar -xO ./state", "^fresh")
+}
+
+// checkFormat5 checks what format 5 added: kept projects, restored project directories, and the volumes of a removed node.
+func (c *cluster) checkFormat5(r released) {
+	master := c.Board(1)
+	prints := func(command string, want ...string) {
+		c.t.Helper()
+		c.expect(master, ok(want...), "bash", "-o", "pipefail", "-c", command)
+	}
+	prints("piccolo app fetch loft /root/loft >&2 && cd /root/loft && cat compose.yaml .piccolo-project.env && ls extra.yaml site.env",
+		"a comment that only the kept project has", "BALES=.?12")
+	prints("piccolo cp loft/site:/pages /root/pages >&2 && ls /root/pages", `^1.md\s+3.md\s`)
+	prints("piccolo volume export diary/days - | tar -xO ./today", "^monday")
+	c.shows(master, "app show silo", "removed node board4")
+	c.piccolo(master, ok(), "volume restore silo/grain --key /root/recovery.key --yes")
+	prints("piccolo volume export silo/grain - | tar -xO", "wheat")
+	for _, key := range []string{"emil.key", "dora.key"} {
+		c.expect(master, ok("^200$"), "curl", "-s", "-o", "/dev/null", "-w", "%{http_code}", "--cacert", dataDir+"/ca.crt",
+			"-H", "Authorization: Bearer "+strings.TrimSpace(r.file(c.t, key)), "https://10.77.0.11:7443/api/v1/apps")
+	}
 }
 
 // expected returns what a command printed in the release.
@@ -324,7 +363,9 @@ func (c *cluster) remembers(b *lab.Board, r released) error {
 		return err
 	}
 	for _, e := range want {
-		if e.Sequence > 0 && !slices.Contains(got, e) {
+		// The events of a removed node are deleted with it, and only the leader's memory still had them.
+		ofRemovedNode := slices.ContainsFunc(want, func(o event) bool { return o.Kind == "NodeRemoved" && o.Node == e.Node })
+		if e.Sequence > 0 && !ofRemovedNode && !slices.Contains(got, e) {
 			return fmt.Errorf("%+v is not among %d events", e, len(got))
 		}
 	}

@@ -107,7 +107,7 @@ func TestRollBackCompressedRecords(t *testing.T) {
 // TestUpgradeProtectedVolume upgrades the nodes of a busy database, and fails over from each version to the other.
 func TestUpgradeProtectedVolume(t *testing.T) {
 	l := lab.Up(t, 3, lab.Options{Base: "trixie", DataMB: 4096})
-	programs(t, l, format4)
+	programs(t, l, format5)
 	m := startMirroredIn(t, l, 1, "{x-piccolo: {copies: 1}}")
 	upgrade := func(b *lab.Board) {
 		before, err := m.client.Await(t.Context(), databaseTime)

@@ -141,7 +141,7 @@ func (m *mixed) formats() {
 
 // TestUpgrade goes from the last release to today's program board by board: a sub, which
 // becomes a master then, and the two other masters.
-func TestUpgrade(t *testing.T) { testUpgrade(t, format4) }
+func TestUpgrade(t *testing.T) { testUpgrade(t, format5) }
 
 func testUpgrade(t *testing.T, r released) {
 	t.Parallel()

@@ -20,6 +20,8 @@ func TestUpgradeFromFormat2(t *testing.T) { testUpgrade(t, format2) }
 
 func TestUpgradeFromFormat3(t *testing.T) { testUpgrade(t, format3) }
 
+func TestUpgradeFromFormat4(t *testing.T) { testUpgrade(t, format4) }
+
 func TestImagesWithPodman5(t *testing.T) { testImages(t, "trixie") }
 
 // TestStandbyRenumbered: a master, its standby and a sub come back elsewhere.
