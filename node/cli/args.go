@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/containercmd"
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/kit"
+	"piccolo.io/piccolo/node/cli/internal/settings"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -36,6 +37,11 @@ func arrange(root *ucli.App, args []string) ([]string, error) {
 	}
 	if len(w.leading) > 0 && len(w.help) == 0 {
 		return nil, w.unknownFlag(w.leading[0], "")
+	}
+	for _, arg := range w.globals {
+		if name := flagName(arg); !w.usesGlobal(name) {
+			return nil, w.unknownFlag(arg, name)
+		}
 	}
 	// --help applies to the innermost command, wherever it appears.
 	last := len(w.flags) - 1
@@ -78,12 +84,47 @@ type walk struct {
 	path     []string
 	// names is the command path with aliases resolved.
 	names []string
+	// hidden is true for a command that only Piccolo itself runs.
+	hidden bool
 	// args names the arguments of the innermost command.
 	args  []string
 	words []string
 	help  []string
 	// leading holds the kit.ProjectFlags that precede the command.
 	leading []string
+	// globals holds the flags of the root, without values that are separate arguments. They may precede the command,
+	// so only the whole line shows whether it uses them.
+	globals []string
+}
+
+// usesGlobal reports whether the command uses a flag of the root. The parser accepts all of them with every command,
+// and would answer the -v of `run -v DIR:/x` with the version, or ignore its --network.
+func (w *walk) usesGlobal(name string) bool {
+	if len(w.names) == 0 {
+		return true
+	}
+	if slices.Contains(ucli.VersionFlag.Names(), name) {
+		return false
+	}
+	return !settings.OnlyForNode(name) || w.hidden || managesNode(strings.Join(w.names, " "))
+}
+
+// knownFlags returns the flags that are valid at this position, innermost command first.
+func (w *walk) knownFlags() (flags []ucli.Flag) {
+	for depth, scope := range slices.Backward(w.scopes) {
+		for _, f := range scope {
+			if depth > 0 || w.usesGlobal(f.Names()[0]) {
+				flags = append(flags, f)
+			}
+		}
+	}
+	return flags
+}
+
+// flagName returns the name in -name, --name or --name=value.
+func flagName(arg string) string {
+	name, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(arg, "-"), "-"), "=")
+	return name
 }
 
 // readArg consumes one argument, or a flag and its value, and returns the remaining arguments.
@@ -139,6 +180,7 @@ func (w *walk) readArg(rest []string) ([]string, error) {
 		w.leading = nil
 	}
 	w.commands = c.Subcommands
+	w.hidden = c.Hidden
 	w.args = strings.Fields(c.ArgsUsage)
 	w.scopes = append(w.scopes, withHelp(c.Flags))
 	w.flags = append(w.flags, nil)
@@ -169,7 +211,7 @@ func (w *walk) takesPath(word string) bool {
 
 func (w *walk) readFlag(rest []string) ([]string, error) {
 	arg := rest[0]
-	name, _, hasValue := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(arg, "-"), "-"), "=")
+	name := flagName(arg)
 	depth, flag := w.lookup(name)
 	if flag == nil {
 		if glued := w.unglue(arg); glued != nil {
@@ -178,7 +220,7 @@ func (w *walk) readFlag(rest []string) ([]string, error) {
 		return nil, w.unknownFlag(arg, name)
 	}
 	take := 1
-	if takesValue(flag) && !hasValue {
+	if takesValue(flag) && !strings.Contains(arg, "=") {
 		if take = 2; len(rest) < take {
 			return nil, api.Invalidf("flag %s needs a value", arg).WithHint("%s", w.helpHint())
 		}
@@ -186,6 +228,9 @@ func (w *walk) readFlag(rest []string) ([]string, error) {
 	if slices.Contains(ucli.HelpFlag.Names(), name) {
 		w.help = append(w.help, arg)
 		return rest[1:], nil
+	}
+	if depth == 0 {
+		w.globals = append(w.globals, arg)
 	}
 	w.flags[depth] = append(w.flags[depth], rest[:take]...)
 	return rest[take:], nil
@@ -257,10 +302,8 @@ func (w *walk) helpHint() string { return "see: " + strings.Join(w.path, " ") + 
 
 func (w *walk) unknownFlag(arg, name string) error {
 	known := []string{}
-	for _, scope := range w.scopes {
-		for _, f := range scope {
-			known = append(known, f.Names()...)
-		}
+	for _, f := range w.knownFlags() {
+		known = append(known, f.Names()...)
 	}
 	arg, _, _ = strings.Cut(arg, "=") // the value may be a secret
 	e := api.Invalidf("unknown flag %q for %q", topology.Shorten(arg), strings.Join(w.path, " "))

@@ -80,6 +80,67 @@ func TestArrangeRejectsInvalidLines(t *testing.T) {
 	}
 }
 
+// Each flag of any command is tried with every other command. A command accepts only its own flags and the settings
+// that it uses.
+func TestEveryCommandRejectsTheFlagsThatItDoesNotUse(t *testing.T) {
+	t.Parallel()
+	program := testProgram()
+	commands := map[string]*ucli.Command{}
+	names := map[string]bool{"v": true, "version": true, "no-such-flag": true}
+	var collect func(path string, flags []ucli.Flag, below []*ucli.Command)
+	collect = func(path string, flags []ucli.Flag, below []*ucli.Command) {
+		for _, f := range flags {
+			for _, name := range f.Names() {
+				names[name] = true
+			}
+		}
+		for _, c := range below {
+			if !c.Hidden {
+				commands[path+c.Name] = c
+				collect(path+c.Name+" ", c.Flags, c.Subcommands)
+			}
+		}
+	}
+	collect("", program.Flags, program.Commands)
+	for path, c := range commands {
+		known := strings.Fields("config data-dir run-dir server cluster output o")
+		for _, f := range c.Flags {
+			known = append(known, f.Names()...)
+		}
+		if strings.Contains(c.CustomHelpTemplate, "NODE OPTIONS") {
+			for _, f := range program.Flags {
+				known = append(known, f.Names()...)
+			}
+		}
+		if path == "run" {
+			for _, f := range commands["app run"].Flags {
+				known = append(known, f.Names()...)
+			}
+		}
+		for name := range names {
+			_, err := arrange(program, strings.Fields("piccolo "+path+" --"+name+"=1"))
+			if accepted, want := err == nil, slices.Contains(known, name); accepted != want {
+				t.Errorf("piccolo %s --%s: got %v, want accepted=%t", path, name, err, want)
+			}
+		}
+	}
+}
+
+func TestGlobalFlagsDoNotReplaceACommand(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	for line, want := range map[string]string{
+		"run --rm -v old:/x db ls":       `unknown flag "-v" for "piccolo app run"`,
+		"run -itv old:/x db ls":          `unknown flag "-v" for "piccolo app run"`,
+		"run --network host db ls":       `unknown flag "--network" for "piccolo app run"`,
+		"ps -v shop":                     `unknown flag "-v" for "piccolo ps"`,
+		"-v down":                        `unknown flag "-v" for "piccolo down"`,
+		"--link wan install pi@10.0.0.1": `unknown flag "--link" for "piccolo install"`,
+	} {
+		b.expect(line, 2, "", want)
+	}
+}
+
 // drawn is a generated command line, grouped by level and not yet ordered.
 type drawn struct {
 	path          []string

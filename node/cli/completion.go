@@ -62,6 +62,8 @@ _piccolo() {
 if [[ "${funcstack[1]}" == "_piccolo" ]]; then
   _piccolo "$@"
 else
+  # macOS does not load the completion system by default.
+  (( $+functions[compdef] )) || { autoload -Uz compinit && compinit -i }
   compdef _piccolo piccolo
 fi
 `
@@ -93,10 +95,13 @@ func (a *app) completionCommand() kit.Command {
 		Args:     "SHELL",
 		Synopsis: strings.Join(shells(), "|"),
 		Usage:    "print a shell completion script",
+		Help: "To complete commands in every new shell, add the line for your shell to its startup file. " +
+			"The installer has done that on the nodes.",
+		// macOS has bash 3.2, which cannot source a process substitution, and a read-only /usr/share.
 		Examples: []string{
-			"source <(piccolo completion bash)",
-			"piccolo completion zsh > /usr/share/zsh/site-functions/_piccolo",
-			"piccolo completion fish > ~/.config/fish/completions/piccolo.fish",
+			`eval "$(piccolo completion bash)"   # in ~/.bashrc, or ~/.bash_profile on macOS`,
+			`eval "$(piccolo completion zsh)"    # in ~/.zshrc`,
+			`piccolo completion fish | source    # in ~/.config/fish/config.fish`,
 		},
 		Local: func(c *ucli.Context) error {
 			script, ok := map[string]string{
@@ -183,11 +188,9 @@ func (w *walk) flagAwaitingValue(rest []string) ucli.Flag {
 // visibleFlags returns the flags that are valid at this position, innermost command first.
 func (w *walk) visibleFlags() []string {
 	var out []string
-	for _, scope := range slices.Backward(w.scopes) {
-		for _, f := range scope {
-			if v, ok := f.(ucli.VisibleFlag); ok && v.IsVisible() && !slices.Contains(out, "--"+f.Names()[0]) {
-				out = append(out, "--"+f.Names()[0])
-			}
+	for _, f := range w.knownFlags() {
+		if v, ok := f.(ucli.VisibleFlag); ok && v.IsVisible() && !slices.Contains(out, "--"+f.Names()[0]) {
+			out = append(out, "--"+f.Names()[0])
 		}
 	}
 	return out

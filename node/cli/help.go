@@ -24,7 +24,8 @@ Watch and debug:
   status, health, ui	check the cluster; open the web console
   ps, top	list containers; show their CPU and memory usage
   logs, events	show the output of containers; show what happened
-  exec, cp, port-forward	run a command in a container; copy files; reach a port
+  exec, run	run a command in a service's container, or in a new one
+  cp, port-forward	copy files; reach a port
   alert	list alerts and set up notifications
 
 Protect data:
@@ -70,14 +71,33 @@ func overview(commands []*ucli.Command) string {
 		"Run `piccolo COMMAND --help` for a command's options and examples.\n"
 }
 
-// helpTemplate adds the daemon's settings to the help of the commands that use them. It returns "" for the others,
-// which accept these settings too.
+// managesNode reports whether a command uses the daemon's settings.
+func managesNode(path string) bool {
+	return slices.Contains([]string{"init", "join", "run", "check", "leave", "reset", "recover", "backup restore"}, path)
+}
+
+// helpTemplate adds the daemon's settings to the help of the commands that use them. It returns "" for the others.
 func helpTemplate(path string) string {
-	if !slices.Contains([]string{"init", "join", "run", "check", "leave", "reset", "recover", "backup restore"}, path) {
+	if !managesNode(path) {
 		return ""
 	}
 	return ucli.CommandHelpTemplate + "\nNODE OPTIONS:\n" + settingsHelp(true) +
 		"\n   Flags override the environment, which overrides the configuration file (key: value).\n"
+}
+
+// describeShortRun puts the help of `piccolo run SERVICE`, which arrange turns into appRun, before the help of the
+// daemon, which has the same name.
+func describeShortRun(daemon, appRun *ucli.Command) {
+	page := "USAGE:\n   piccolo run [options] " + appRun.ArgsUsage + "\n\nDESCRIPTION:\n"
+	description := "Short for `piccolo app run`: " + appRun.Usage + ".\n" + appRun.Description
+	for line := range strings.SplitSeq(description, "\n") {
+		page += strings.TrimRight("   "+line, " ") + "\n"
+	}
+	page += "\nOPTIONS:\n"
+	for _, f := range appRun.VisibleFlags() {
+		page += "   " + f.String() + "\n"
+	}
+	daemon.CustomHelpTemplate = page + "\nWithout a service, the command is the daemon.\n\n" + daemon.CustomHelpTemplate
 }
 
 // settingsHelp lists either the daemon's settings or the client's.

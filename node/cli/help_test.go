@@ -27,5 +27,16 @@ func TestOverviewIsShortAndListsEveryCommand(t *testing.T) {
 		}
 	}
 	b.expect("join --help", 0, "--gossip-port", "")
-	b.expect("version --gossip-port 1", 0, "piccolo", "")
+}
+
+func TestRunHelpDescribesTheServiceFormAndThenTheDaemon(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	want := regexp.MustCompile(`(?s)^USAGE:\n +piccolo run \[options\] SERVICE.*--entrypoint.*daemon.*--gossip-port`)
+	for _, line := range []string{"run --help", "help run"} {
+		b.expect(line, 0, "new container of a service", "")
+		if !want.MatchString(b.out.String()) {
+			t.Errorf("%s: got\n%s\nwant a match of %s", line, &b.out, want)
+		}
+	}
 }

@@ -128,6 +128,7 @@ func (a *app) program() *ucli.App {
 	p.Commands = root.Subcommands
 	p.CustomAppHelpTemplate = overview(p.Commands)
 	a.finish(p.Commands)
+	describeShortRun(root.Command("run"), root.Command("app").Command("run"))
 	return p
 }
 

@@ -37,8 +37,7 @@ func (a *Commands) DaemonCommands() []kit.Command {
 		Path:  "run",
 		Usage: "run this node's daemon (used by the systemd unit)",
 		Help: "Starts from the state in the data directory, with or without a network, " +
-			"and runs until SIGINT or SIGTERM. Logs are written to stderr.\n" +
-			"With a service as its argument, this is `piccolo app run`.",
+			"and runs until SIGINT or SIGTERM. Logs are written to stderr.",
 		Examples: []string{"piccolo run", "piccolo run --data-dir /srv/p1 --run-dir /run/p1 --log-level debug"},
 		Local: func(c *ucli.Context) error {
 			return a.Machine.Run(c.Context, a.DaemonOptions())

@@ -119,6 +119,13 @@ func Table() []Setting {
 	}
 }
 
+// OnlyForNode reports whether a setting has no effect on a client. A client needs the directories to find the
+// local daemon.
+func OnlyForNode(name string) bool {
+	findsDaemon := name == "data-dir" || name == "run-dir"
+	return !findsDaemon && slices.ContainsFunc(Table(), func(s Setting) bool { return s.Node && s.Name == name })
+}
+
 // LogLevels returns the values of the setting log-level.
 func LogLevels() []string { return []string{"debug", "info", "warn", "error"} }
 
