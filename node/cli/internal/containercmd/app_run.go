@@ -1,13 +1,19 @@
 package containercmd
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"slices"
 	"strings"
+	"time"
 
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/streamproto"
@@ -65,8 +71,13 @@ func (a *Commands) AppRunCommand() kit.Command {
 	}
 }
 
-// instanceToCopy returns the first running instance of a service, or else the first that has a container. A stopped
-// one beside a running one is usually left from a move or a rollback, and about to be removed.
+// stopTimeout limits how long a command waits for its service to stop.
+const stopTimeout = 5 * time.Minute
+
+var errStillStopping = errors.New("the service is still stopping")
+
+// instanceToCopy returns the instance whose container the command copies. It waits for a service that is stopping,
+// because the stop would end the command too.
 func (a *Commands) instanceToCopy(
 	ctx context.Context,
 	conn *client.HTTP,
@@ -79,25 +90,77 @@ func (a *Commands) instanceToCopy(
 		}
 	}
 	service, slot, _ := strings.Cut(service, "/")
-	detail, err := conn.App(ctx, app)
-	if err != nil {
-		return none, err
+	var chosen workload.InstanceStatus
+	choose := func(ctx context.Context) error {
+		detail, err := conn.App(ctx, app)
+		if err == nil {
+			chosen, err = chooseInstance(detail.Value, service, slot)
+		}
+		return err
 	}
-	var stopped []workload.InstanceStatus
-	for _, i := range detail.Value.Instances {
+	if err = choose(ctx); errors.Is(err, errStillStopping) {
+		a.Notef("Waiting for %s to stop.", display.Sanitize(app+"/"+service))
+		err = awaitStop(ctx, conn, choose)
+	}
+	hint := "run `piccolo app show " + app + "` for details"
+	switch {
+	case errors.Is(err, errStillStopping):
+		return none, api.Conflictf("%q is still stopping", topology.Shorten(target)).WithHint("%s", hint)
+	case err == nil && chosen.Container == "":
+		return none, api.NotFoundf("no container of %q found on a reachable node", topology.Shorten(target)).
+			WithHint("%s", hint)
+	}
+	return chosen, err
+}
+
+// chooseInstance returns the first running instance of a service, or else the first that has a container, or else the
+// zero value. A stopped one beside a running one is usually left from a move or a rollback, and about to be removed.
+// It returns errStillStopping if all containers are about to stop.
+func chooseInstance(app api.AppDetail, service, slot string) (chosen workload.InstanceStatus, err error) {
+	isStopped := func(s workload.ServiceStatus) bool { return s.Name == service && s.Stopped }
+	mustStop := app.State == workload.AppStopped || slices.ContainsFunc(app.Services, isStopped)
+	stopping := false
+	for _, i := range app.Instances {
 		selected := i.Service == service && (slot == "" || slot == i.Slot || slot == i.NodeName)
-		usable := i.Container != "" && i.State != workload.StateLost && i.State != workload.StateStopping
-		if !selected || !usable {
+		if !selected || i.Container == "" || i.State == workload.StateLost {
 			continue
 		}
-		if i.State.Runs() {
+		// A service keeps running until its dependents have stopped.
+		active := i.State.Runs() || i.State == workload.StateStarting
+		switch {
+		case i.State == workload.StateStopping, mustStop && active:
+			stopping = true
+		case i.State.Runs():
 			return i, nil
+		case chosen.Container == "":
+			chosen = i
 		}
-		stopped = append(stopped, i)
 	}
-	if len(stopped) > 0 {
-		return stopped[0], nil
+	if chosen.Container == "" && stopping {
+		return chosen, errStillStopping
 	}
-	return none, api.NotFoundf("no container of %q found on a reachable node", topology.Shorten(target)).
-		WithHint("run `piccolo app show %s` for details", app)
+	return chosen, nil
+}
+
+// awaitStop calls check after each change of an instance, and returns its first result other than errStillStopping.
+// It returns errStillStopping after stopTimeout.
+func awaitStop(ctx context.Context, conn *client.HTTP, check func(context.Context) error) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, stopTimeout, errStillStopping)
+	defer cancel()
+	stopped := errors.New("stopped")
+	synced := false
+	err := conn.Watch(ctx, []string{feed.KindInstance}, "", func(ch feed.Change) error {
+		synced = ch.Type == feed.TypeSynced || synced && ch.Type != feed.TypeReset
+		if !synced {
+			return nil
+		}
+		if err := check(ctx); !errors.Is(err, errStillStopping) {
+			return cmp.Or(err, stopped)
+		}
+		return nil
+	})
+	if errors.Is(err, stopped) {
+		return nil
+	}
+	return cmp.Or(context.Cause(ctx), err)
 }
