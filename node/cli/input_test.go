@@ -60,7 +60,7 @@ func TestBadInputIsExplainedAndChangesNothing(t *testing.T) {
 		{[]string{"login", "127.0.0.1:1", "--token", api}, 5, "connection refused"},
 		{[]string{"login", "http://10.0.0.1", "--token", api}, 2, "invalid server"},
 		{[]string{"login", "https://10.0.0.1/x", "--token", api}, 2, "invalid server"},
-		{[]string{"login", "https://10.0.0.1", "--token", "pic1.x"}, 2, "Hint: copy the whole token again (the initial token is in admin.token"},
+		{[]string{"login", "https://10.0.0.1", "--token", "pic1.x"}, 2, "Hint: copy the whole token again, or run `piccolo token create --admin` on a master"},
 		{[]string{"login", "https://10.0.0.1", "--token", "pic1.x"}, 2, "Error: read API key: wrong kind of token"},
 		{[]string{"login", "https://10.0.0.1", "--token", api[:50]}, 2, "token is incomplete"},
 		{[]string{"login", "https://10.0.0.1", "--token", api + "x"}, 2, "token is too long"},

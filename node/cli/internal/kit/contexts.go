@@ -255,11 +255,11 @@ func (a *Session) LoginCommand() Command {
 		Args:  "MASTER[:PORT]",
 		Usage: "log in to a cluster from this machine",
 		Help: "Log in with an API key or an admin token. It pins the cluster's CA, so no other server is trusted. " +
-			"The first admin token is in admin.token in the first master's data directory. " +
+			"To get an admin token, run `piccolo token create --admin` as root on any master. " +
 			"The token is verified and then saved to ~/.config/piccolo/config.yaml, readable only by you.",
 		Examples: []string{
 			"piccolo login 10.0.0.1 --token-file admin.token",
-			"ssh pi@10.0.0.1 sudo cat /var/lib/piccolo/admin.token | " +
+			"ssh pi@10.0.0.1 sudo piccolo token create --admin | " +
 				"piccolo login https://10.0.0.1 --token-file - --context farm",
 		},
 		Flags: []ucli.Flag{
@@ -296,7 +296,8 @@ func (a *Session) login(c *ucli.Context) error {
 	text, err := a.ReadToken(c)
 	if errors.Is(err, ErrNoToken) {
 		return Classify(err).
-			WithHint("pass /var/lib/piccolo/admin.token of the first master with --token-file FILE or PICCOLO_TOKEN, " +
+			WithHint("run `piccolo token create --admin` as root on a master " +
+				"and pass the token with --token-file FILE or PICCOLO_TOKEN, " +
 				"or run `piccolo install USER@MASTER` to log in over SSH")
 	} else if err != nil {
 		return err

@@ -79,8 +79,7 @@ func badToken(err error) *api.Error {
 
 func badAPIToken(err error) *api.Error {
 	return badToken(err).
-		WithHint("copy the whole token again " +
-			"(the initial token is in admin.token in the first master's data directory), " +
+		WithHint("copy the whole token again, " +
 			"or run `piccolo token create --admin` on a master to get a new one")
 }
 

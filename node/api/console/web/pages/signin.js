@@ -7,7 +7,7 @@ const Password = () => html`
 
 const Token = () => html`
   <${Field} label="API key" name="token" type="password" required autocomplete="off"
-    hint=${html`From <code>piccolo key create</code>, or the admin token in <code>/var/lib/piccolo/admin.token</code> on the first master.`} />`;
+    hint=${html`From <code>piccolo key create</code>, or from <code>piccolo token create --admin</code> as root on a master.`} />`;
 
 const Certificate = () => html`
   <details>
