@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strconv"
+	"sync"
 	"time"
 
 	ucli "github.com/urfave/cli/v2"
@@ -70,15 +71,23 @@ func (a *Commands) serveConsole(c *ucli.Context, conn *client.HTTP, session api.
 	if err != nil {
 		return err
 	}
+	removePage := func() {}
 	if !c.Bool("no-browser") {
-		page, err := openBrowser(loopback.URL())
-		defer os.Remove(page)
+		home, _ := a.Env.Lookup("HOME")
+		page, err := openBrowser(home, loopback.URL())
+		removePage = sync.OnceFunc(func() { _ = os.Remove(page) })
+		defer removePage()
 		if err != nil {
 			a.Notef("Cannot open a browser (%s). Open the URL manually.", display.Sanitize(err.Error()))
 		}
 	}
 	server := &http.Server{
-		Handler:           loopback,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == console.SessionPath { // the browser has followed the redirect
+				removePage()
+			}
+			loopback.ServeHTTP(w, r)
+		}),
 		ReadHeaderTimeout: 10 * time.Second,
 		BaseContext:       func(net.Listener) context.Context { return c.Context },
 	}
@@ -92,8 +101,15 @@ func (a *Commands) serveConsole(c *ucli.Context, conn *client.HTTP, session api.
 
 // openBrowser opens url through a private redirect file, because all local users can read a command line. The caller
 // must remove the file.
-func openBrowser(url string) (page string, err error) {
-	f, err := os.CreateTemp("", "piccolo-ui-*.html")
+//
+// The file is in the home directory if possible. A browser from a snap, such as Ubuntu's Firefox, has its own /tmp, and
+// cannot read hidden directories such as ~/.cache.
+func openBrowser(home, url string) (page string, err error) {
+	const pattern = "piccolo-ui-*.html"
+	f, err := os.CreateTemp(home, pattern)
+	if err != nil {
+		f, err = os.CreateTemp("", pattern)
+	}
 	if err != nil {
 		return "", err
 	}
