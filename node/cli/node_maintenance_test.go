@@ -98,3 +98,28 @@ func TestDrainProgressIsTheSameForOlderMasters(t *testing.T) {
 		}
 	}
 }
+
+func TestDrainInAScriptNamesTheServicesThatItStops(t *testing.T) {
+	t.Parallel()
+	var asked atomic.Int64
+	mux, f := http.NewServeMux(), newFakeServer()
+	mux.HandleFunc("/api/v1/nodes/pi2", func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(topology.Node{ID: "pi2", Name: "pi2"})
+	})
+	mux.HandleFunc("GET /api/v1/nodes/pi2/drain", func(w http.ResponseWriter, _ *http.Request) {
+		if asked.Add(1) == 1 { // as right after a deploy
+			f.refuse(w, api.Conflictf("behind"))
+			return
+		}
+		_ = json.NewEncoder(w).Encode([]placement.DrainStep{
+			{Instance: "a", App: "iot", Service: "db", Action: placement.DrainStops},
+			{Instance: "b", App: "iot", Service: "web", Action: placement.DrainMoves},
+			{Instance: "c", App: "wiki", Service: "pages", Action: placement.DrainStops},
+		})
+	})
+	b := newBench(t)
+	b.serveWith(mux)
+	for _, line := range []string{"node drain pi2", "node drain pi2 --yes -o json"} {
+		b.expect(line, 0, "pi2", "Warning: this stops iot/db, wiki/pages on pi2 until you resume the node.")
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -33,7 +34,12 @@ func (a *Commands) maintain(c *ucli.Context, conn *client.HTTP, arg []string) er
 	n := found.Value
 	interactive := display.IsTerminal(a.Streams.In)
 	wait := c.Bool("wait") || interactive && !c.IsSet("wait")
-	answer, err := conn.Drain(c.Context, n.ID)
+	steps, err := drainSteps(c.Context, conn, n.ID)
+	if errors.Is(err, errCatchingUp) {
+		steps, err = kit.RetryUnavailable(c.Context, func() ([]placement.DrainStep, error) {
+			return drainSteps(c.Context, conn, n.ID)
+		})
+	}
 	switch {
 	case err == nil:
 	case c.Bool("dry-run") || c.Bool("wait"):
@@ -43,8 +49,9 @@ func (a *Commands) maintain(c *ucli.Context, conn *client.HTTP, arg []string) er
 		a.Notef("Warning: this master is too old to list the instances that will move or stop.")
 	case interactive: // only the confirmation prompt needs the list
 		return err
+	default:
+		a.Notef("Warning: cannot list the instances that will move or stop: %s", display.Sanitize(err.Error()))
 	}
-	steps := answer.Value
 	if c.Bool("dry-run") {
 		err := a.PrintTable(steps, a.drainTable(steps), "Nothing would move or stop on "+display.Sanitize(n.Name)+".")
 		if effect := forecast.AfterDrain(c.Context, conn, n.ID); effect != "" {
@@ -59,12 +66,8 @@ func (a *Commands) maintain(c *ucli.Context, conn *client.HTTP, arg []string) er
 		return err
 	}
 	if n.Status != topology.StatusMaintenance || !c.Bool("wait") {
-		if stops := servicesThat(steps, placement.DrainStops); stops != "" && interactive {
-			question := fmt.Sprintf("This stops %s on %s until you resume the node. Continue?",
-				stops, display.Sanitize(n.Name))
-			if err := a.Confirm(c, question); err != nil {
-				return err
-			}
+		if err := a.announceStops(c, n, steps); err != nil {
+			return err
 		}
 		patch := api.NodePatch{Status: new(topology.StatusMaintenance)}
 		if n, err = conn.PatchNode(c.Context, n.ID, patch); err != nil {
@@ -75,6 +78,20 @@ func (a *Commands) maintain(c *ucli.Context, conn *client.HTTP, arg []string) er
 		return err
 	}
 	return a.followDrain(c.Context, conn, n, steps)
+}
+
+// announceStops names the services that a drain stops. On a terminal, it also asks for confirmation.
+func (a *Commands) announceStops(c *ucli.Context, n topology.Node, steps []placement.DrainStep) error {
+	stops := servicesThat(steps, placement.DrainStops)
+	if stops == "" {
+		return nil
+	}
+	effect := fmt.Sprintf("stops %s on %s until you resume the node.", stops, display.Sanitize(n.Name))
+	if display.IsTerminal(a.Streams.In) && !c.Bool("yes") {
+		return a.Confirm(c, "This "+effect+" Continue?")
+	}
+	a.Notef("Warning: this %s", effect)
+	return nil
 }
 
 // offerMoves offers to move the volumes of the instances that would stop, and returns the steps that remain.
@@ -240,12 +257,21 @@ func drainStatus(ctx context.Context, conn *client.HTTP, q api.DrainQuery) (plac
 	if !kit.NotFound(err) {
 		return st, err
 	}
-	steps, err := conn.Drain(ctx, q.Node)
-	if err != nil && kit.Classify(err).Kind == api.KindConflict { // it is catching up with a deploy
-		return st, api.Unavailablef("%v", err)
-	} else if err != nil {
+	steps, err := drainSteps(ctx, conn, q.Node)
+	if err != nil {
 		return st, err
 	}
 	instances, err := conn.Instances(ctx, "")
-	return placement.JudgeDrain(q.Node, steps.Value, instances.Value, q.Follow), err
+	return placement.JudgeDrain(q.Node, steps, instances.Value, q.Follow), err
+}
+
+var errCatchingUp = errors.New("the master is catching up with a change")
+
+// drainSteps returns what a drain does to the node's instances. It is unavailable just after a deploy.
+func drainSteps(ctx context.Context, conn *client.HTTP, node string) ([]placement.DrainStep, error) {
+	steps, err := conn.Drain(ctx, node)
+	if err != nil && kit.Classify(err).Kind == api.KindConflict {
+		return nil, api.Unavailablef("%w: %v", errCatchingUp, err)
+	}
+	return steps.Value, err
 }
