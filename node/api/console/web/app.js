@@ -88,7 +88,7 @@ function Content({ route: { page, id, query, followed }, session }) {
   return html`<${Lazy} name=${page.name} id=${id} query=${query} followed=${followed} />`;
 }
 
-function Sidebar({ route, session, onError }) {
+function Sidebar({ route, session }) {
   const { alerts, topology } = useCluster();
   const [open, setOpen] = useState(false);
   const menu = useRef();
@@ -112,7 +112,7 @@ function Sidebar({ route, session, onError }) {
       </nav>
       <div class="account">
         <p><strong>${session.user}</strong> <small>${session.role} · on ${session.node}</small></p>
-        <button class="small" onClick=${() => signOut().then(() => onError(null), onError)}>Sign out</button>
+        <button class="small" onClick=${signOut}>Sign out</button>
       </div>
     </header>`;
 }
@@ -126,17 +126,14 @@ const SignedOut = ({ error }) => html`
 function App() {
   const { checked, session, error: ended } = useLogin();
   const route = useRoute();
-  const [error, setError] = useState(null);
-  useEffect(() => setError(null), [route]);
   if (!checked) return html`<main class="alone"><${Loading} /></main>`;
   if (!session) return html`<main class="alone">${behindCommand ? html`<${SignedOut} error=${ended} />` : html`<${Lazy} name="signin" />`}</main>`;
   return html`
     <div class="shell">
       <a class="skip" href="#main" onClick=${(event) => { event.preventDefault(); focusHeading(); }}>Skip to content</a>
-      <${Sidebar} route=${route} session=${session} onError=${setError} />
+      <${Sidebar} route=${route} session=${session} />
       <main id="main">
         <${Banners} />
-        <${Problem} error=${error} />
         <${Content} key="${route.page?.name}/${route.id}" route=${route} session=${session} />
       </main>
     </div>`;

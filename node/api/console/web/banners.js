@@ -1,6 +1,6 @@
 // Banners about connection, quorum and clock problems, shown above every page.
 import { useCluster, useConnection, useLogin, useSession } from './state.js';
-import { html, span, useLayoutEffect, useState } from './ui.js';
+import { html, span, Unattended, useLayoutEffect, useState } from './ui.js';
 import { moveTo, moveWhenPossible, otherMasters } from './failover.js';
 
 const farOff = 2 * 60 * 1000;
@@ -50,6 +50,7 @@ export function Banners() {
     <div class="banners" aria-live="polite">
       ${lostSince ? html`<${Lost} since=${lostSince} />` : stale && html`<${Stale} />`}
       <${Moved} />
+      <${Unattended} />
       ${Math.abs(skew) > farOff && html`<${Clock} skew=${skew} />`}
     </div>`;
 }

@@ -11,7 +11,7 @@ const requestTimeout = 6000;
 const renewEvery = 30000;
 const maxEvents = 200;
 
-function store(value) {
+export function store(value) {
   const listeners = new Set();
   return {
     get: () => value,
@@ -230,8 +230,14 @@ export async function signIn(credential) {
   });
 }
 
+// signOut always ends the session in this browser. The sign-in page shows if the masters could not end it too.
 export async function signOut() {
-  await call('DELETE', '/console/session');
+  const unconfirmed = {
+    detail: `this browser is signed out, but ${location.host} did not respond, so the session may not have ended there`,
+    hint: 'if the session may have been copied, change the password or remove the key',
+  };
+  const error = await call('DELETE', '/console/session', undefined, AbortSignal.timeout(3 * requestTimeout))
+    .catch((failure) => (failure.kind === 'disconnected' ? unconfirmed : failure));
   keepProof(null);
-  endSession(null);
+  endSession(error);
 }

@@ -1,7 +1,7 @@
 // Components shared by all pages. Their CSS classes are in style.css.
 import { html, useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
 import { reloadWhenPossible } from './boot.js';
-import { now } from './state.js';
+import { now, store, useSession } from './state.js';
 
 export { html, useCallback, useEffect, useLayoutEffect, useMemo, useReducer, useRef, useState } from './vendor/preact.js';
 
@@ -192,22 +192,71 @@ export function Field({ label, hint, children, ...input }) {
     </div>`;
 }
 
+/**
+ * A request cannot be taken back once it is sent. If its dialog closes first, a banner follows it to its result.
+ * @typedef {{title: string, user: string, ended?: boolean, error?: object}} Action
+ */
+const unattended = store(/** @type {Action[]} */ ([]));
+
+/** @param {Action} action */
+const dismiss = (action) => unattended.set(unattended.get().filter((other) => other !== action));
+/** @param {Action} action */
+const follow = (action) => unattended.set([...new Set([...unattended.get(), action])]);
+
+addEventListener('beforeunload', (event) => unattended.get().some((action) => !action.ended) && event.preventDefault());
+
+// Unattended shows the actions whose dialogs have closed.
+export function Unattended() {
+  const { user } = useSession();
+  return unattended.use().filter((action) => action.user === user).map((action) => {
+    const [tone, text] = action.error ? ['bad', 'has failed.']
+      : action.ended ? ['ok', 'has finished.']
+        : ['busy', 'is still running. Closing its dialog did not stop it. Keep this tab open until it ends.'];
+    return html`
+      <div class="notice ${tone}">
+        <div class="section-head">
+          <p><strong>“${action.title}”</strong> ${text}</p>
+          ${action.ended && html`<button class="small" onClick=${() => dismiss(action)}>Dismiss</button>`}
+        </div>
+        <${Problem} error=${action.error} />
+      </div>`;
+  });
+}
+
+// actionFailures emits "failure" whenever the action of a dialog fails.
+export const actionFailures = new EventTarget();
+
 function Confirmation({ label, title, effect, run, danger, children, onClose }) {
   const id = useId();
   const dialog = useRef();
+  const user = useSession()?.user;
+  const running = useRef();
   const [{ busy, error }, setProgress] = useState({});
-  useLayoutEffect(() => dialog.current.showModal(), []);
+  useLayoutEffect(() => {
+    dialog.current.showModal();
+    return () => running.current && follow(running.current);
+  }, []);
   const submit = async (event) => {
     event.preventDefault();
     event.stopPropagation();
     if (busy) return;
+    const box = dialog.current;
+    const action = { title: (title ?? label).replace(/\?$/, ''), user };
+    running.current = action;
     setProgress({ busy: true });
     try {
       await run(new FormData(event.target));
-      dialog.current?.close();
     } catch (failure) {
-      setProgress({ error: failure });
+      action.error = failure;
+      actionFailures.dispatchEvent(new Event('failure'));
     }
+    action.ended = true;
+    running.current = null;
+    // A dialog that is open but no longer on the page went with its button, as when the action removes its row.
+    if (!box.open || (action.error && !box.isConnected)) return follow(action);
+    dismiss(action);
+    if (action.error) setProgress({ error: action.error });
+    else box.close();
   };
   return html`
     <dialog ref=${dialog} aria-labelledby=${id} aria-describedby="${id}-effect" onclose=${onClose}>
@@ -217,7 +266,7 @@ function Confirmation({ label, title, effect, run, danger, children, onClose }) 
         ${children}
         <${Problem} error=${error} />
         <div class="actions end">
-          <button type="button" onClick=${() => dialog.current.close()}>Cancel</button>
+          <button type="button" onClick=${() => dialog.current.close()}>${busy ? 'Close' : 'Cancel'}</button>
           <button type="submit" class=${danger ? 'primary danger' : 'primary'} aria-disabled=${busy ? 'true' : null}>${busy ? 'Working…' : label}</button>
         </div>
       </form>

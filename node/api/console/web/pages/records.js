@@ -1,6 +1,6 @@
 // Components shared by the pages that list records.
 import { now } from '../state.js';
-import { Field, html, link, Problem, Table, useEffect, useMemo, useRef, useState, useStyle } from '../ui.js';
+import { actionFailures, Field, html, link, Problem, Table, useEffect, useMemo, useRef, useState, useStyle } from '../ui.js';
 
 export const useRecordsStyle = () => useStyle('pages/records.css');
 
@@ -60,6 +60,11 @@ function Outcome({ content, tone }) {
 // useOutcome returns a notice, and report(content, tone), which shows the result of an action in that notice.
 export function useOutcome() {
   const [outcome, setOutcome] = useState();
+  useEffect(() => { // an earlier success must not pass for the result of an action that has failed
+    const dropSuccess = () => setOutcome((old) => (old?.tone === 'ok' ? null : old));
+    actionFailures.addEventListener('failure', dropSuccess);
+    return () => actionFailures.removeEventListener('failure', dropSuccess);
+  }, []);
   const report = (content, tone = 'ok') => setOutcome(content && { content: typeof content === 'string' ? html`<p>${content}</p>` : content, tone });
   return [outcome && html`<${Outcome} ...${outcome} />`, report];
 }
@@ -90,6 +95,12 @@ export function Secret({ text, noun, children }) {
     <pre class="secret" ref=${box}>${text}</pre>
     <div class="actions"><button onClick=${copy}>Copy the ${noun}</button>${children}<span>${copied}</span></div>`;
 }
+
+// creatorColumn is the table column for the creator of a credential.
+export const creatorColumn = {
+  title: 'Created by',
+  cell: ({ created_by: by }) => (by ? html`${by.user} <small>${by.token_id} ${by.host}</small>` : 'unknown'),
+};
 
 // actionsColumn returns a table column for buttons.
 export const actionsColumn = (cell) => ({ title: 'Actions', class: 'tight', cell });

@@ -2,7 +2,7 @@
 import { call } from '../api.js';
 import { may, now, useLoad } from '../state.js';
 import { ConfirmButton, count, Field, html, Loading, Page, Section, State, Time, useState } from '../ui.js';
-import { actionsColumn, Loaded, Secret, Select, useOutcome, useRecordsStyle } from './records.js';
+import { actionsColumn, creatorColumn, Loaded, Secret, Select, useOutcome, useRecordsStyle } from './records.js';
 
 const roles = [
   ['viewer', 'Read-only access, except to logs and configs.'],
@@ -13,10 +13,6 @@ const lifetimes = [['720h', 'In 30 days'], ['2160h', 'In 90 days'], ['', 'In a y
 
 const roleOf = ({ role, exec }) => role + (exec ? ' with exec' : '');
 const appsOf = ({ apps }) => apps?.join(', ') || 'all';
-const creatorColumn = {
-  title: 'Created by',
-  cell: ({ created_by: by }) => (by ? html`${by.user} <small>${by.token_id} ${by.host}</small>` : 'unknown'),
-};
 
 const rightsColumns = [{ title: 'Role', class: 'word', cell: (x) => roleOf(x.rights) }, { title: 'Apps', class: 'word', cell: (x) => appsOf(x.rights) }];
 const buttonsColumn = (buttons) => may('users:write') && actionsColumn((x) => (x.rights.role === 'admin' ? html`<small>requires root on a master</small>` : buttons(x)));
