@@ -65,7 +65,7 @@ volumes:
   cache:
 `)
 	b.open("#/volumes")
-	b.waitText("copy on board2", "backed up to usb", "no copy or backup", "/mnt/usb")
+	b.waitText("copy on board2", "not backed up yet", "no copy or backup", "/mnt/usb")
 	b.enter("Back up shop/files to usb")
 	b.enter("Back up")
 	b.waitText("Backed up shop/files.")

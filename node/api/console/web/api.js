@@ -23,7 +23,11 @@ const disconnected = (method) => ({
     : 'the change may have been applied: check before you try again',
 });
 
+// A path cannot hold a name that is empty, "." or "..": the request would reach another route.
+const unsendableName = /^[^?]*\/\.{0,2}(\/|\?|$)/;
+
 async function request(method, path, body, signal) {
+  if (unsendableName.test(path)) throw { detail: 'invalid name', hint: 'use lowercase letters, digits and hyphens' };
   const init = { method, signal, cache: 'no-store', body, headers: { 'Piccolo-Proof': proof() } };
   if (body !== undefined && !(body instanceof FormData)) {
     init.body = JSON.stringify(body);

@@ -286,12 +286,12 @@ func (s *Service) Snapshot(ctx context.Context, r disk.Record, name string) (Vol
 	parts := s.listHistories(ctx, r)
 	if slices.ContainsFunc(s.describe(r, parts).Snapshots, func(o VolumeSnapshot) bool { return o.Name == name }) {
 		return VolumeSnapshot{}, api.Conflictf("snapshot %s already exists", name).
-			WithHint("choose another name, or remove it with --rm")
+			WithHint("choose another name, or remove that snapshot first")
 	}
 	for _, p := range parts {
 		if len(p.Pins) > 0 && len(p.Chains) > 1 && p.Bytes > r.History+r.History/8 {
 			return VolumeSnapshot{}, api.Conflictf("snapshots fill its history on node %s", s.nameOf(p.node)).
-				WithHint("remove some with --rm, or raise `history` in the Compose file")
+				WithHint("remove some snapshots, or raise `history` in the Compose file")
 		}
 	}
 	parts, err := s.syncLogs(ctx, r, name)
@@ -340,7 +340,8 @@ func (h VolumeHistory) timeNotFound(at time.Time) error {
 				show(before) + " and " + show(after)
 		}
 	}
-	return h.notFound(show(at) + " is " + text).WithHint("choose another time, or restore a backup with --key")
+	return h.notFound(show(at) + " is " + text).
+		WithHint("choose another time, or restore a backup with `piccolo volume restore VOLUME --key FILE`")
 }
 
 // inSeconds returns the ranges rounded inward to seconds, so that the printed times can be restored.

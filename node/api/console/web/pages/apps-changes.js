@@ -1,6 +1,7 @@
 // Buttons that change an app. Each asks for confirmation, then calls onDone with the API's Deployment.
 import { call } from '../api.js';
 import { announce, ConfirmButton, count, Field, html, Problem, useEffect, useState } from '../ui.js';
+import { KeptData } from './apps-kept.js';
 import { Notes, ShortPlan } from './apps-plan.js';
 import { verbatim } from './records.js';
 
@@ -95,7 +96,7 @@ export function StopOrStart(props) {
 export function Remove({ app }) {
   const effect = html`
     <p>This removes ${count(wanted(app), 'container')}, all revisions, and the Compose file, secrets and configs that were deployed with the app. It cannot be undone.</p>
-    <p>Named volumes, bind mounts and backups are kept.</p>`;
+    <${KeptData} app=${app.name} />`;
   const run = async (form) => {
     if (form.get('name').trim() !== app.name) throw { detail: 'the name does not match', hint: `enter ${app.name} to remove the app` };
     await call('DELETE', appPath(app.name));

@@ -15,7 +15,8 @@ function Fields() {
       <${Text} label="Directory" name="url" required pattern="/.*" placeholder="/mnt/usb" hint="Below /mnt, /media, /srv or /opt. Mount the disk first." />
       <${Select} label="Node" name="node" options=${named(useCluster().nodes)} />`,
     sftp: html`
-      <${Text} label="URL" name="url" required pattern="sftp://.*" placeholder="sftp://backup@nas/srv/piccolo" />
+      <${Text} label="URL" name="url" required pattern="sftp://.*" placeholder="sftp://backup@nas/srv/piccolo"
+        hint="A path that begins with /~/ is relative to the user's home." />
       <${Text} label="Password" name="password" type="password" autocomplete="new-password" />
       <${Field} label="Or a private key"><textarea name="private_key" rows="2" ...${verbatim} /><//>
       <${Text} label="Host key" name="host_key" placeholder="SHA256:…" hint="Optional. By default, the key that the server presents now is trusted." />`,

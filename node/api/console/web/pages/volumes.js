@@ -1,11 +1,11 @@
 // Volumes, their copies and history, and backups.
 import { call } from '../api.js';
 import { everyApp, may, useCluster, useLoad } from '../state.js';
-import { ConfirmButton, Facts, Field, html, link, Loading, Note, Page, Problem, Section, size, State, Table, Time, useTick, Words } from '../ui.js';
+import { ConfirmButton, Facts, Field, html, link, Loading, Note, Page, Problem, Section, size, State, Table, Time, toneOf, useTick, Words } from '../ui.js';
 import { actionsColumn, Loaded, named, Select, Stamp, useOutcome, useRecordsStyle } from './records.js';
 import { Targets } from './volumes-targets.js';
 
-const tones = { protected: 'ok', current: 'ok', unprotected: 'warn', blocked: 'bad', failing: 'bad', lost: 'bad' };
+const tones = { protected: 'ok', current: 'ok', ok: 'ok', unprotected: 'warn', overdue: 'warn', failed: 'bad', blocked: 'bad', failing: 'bad', lost: 'bad' };
 const DiskState = ({ value }) => html`<${State} value=${value} tone=${tones[value] ?? 'busy'} />`;
 const NodeLink = ({ name }) => html`<a href=${link('nodes', name)}>${name}</a>`;
 
@@ -19,10 +19,11 @@ const useRefresh = (milliseconds) => [useCluster().alerts, useTick(milliseconds)
 function Protection({ volume: { disk, old }, backups }) {
   if (old) return 'old copy, not used';
   const copies = disk?.copies.map((c) => c.node).join(', ');
-  const targets = backups.map((b) => b.target).join(', ');
+  const verdict = (b) => (b.severity === 'info' ? html`<${Note} text=${b.summary} />` : b.summary && html`
+    <div><${State} value=${b.summary} tone="${toneOf(b.severity)} wraps" /></div>`);
   return html`
-    ${disk ? html`<${DiskState} value=${disk.state} />` : !targets && html`<${State} value="no copy or backup" tone="warn" />`}
-    <${Note} text=${copies && `copy on ${copies}`} /><${Note} text=${disk?.problem} /><${Note} text=${targets && `backed up to ${targets}`} />`;
+    ${disk ? html`<${DiskState} value=${disk.state} />` : !backups.length && html`<${State} value="no copy or backup" tone="warn" />`}
+    <${Note} text=${copies && `copy on ${copies}`} /><${Note} text=${disk?.problem} />${backups.map(verdict)}`;
 }
 
 function Backups({ rows, error, reload }) {
@@ -32,12 +33,11 @@ function Backups({ rows, error, reload }) {
     const failed = results.find((r) => r.error);
     report(failed ? `Cannot back up ${failed.name}: ${failed.error}` : `Backed up ${b.name}.`, failed && 'bad');
   };
-  const stateOf = (b) => (b.running ? ['running', 'busy'] : b.error ? ['failed', 'bad'] : b.late ? ['late', 'warn'] : b.last ? ['ok', 'ok'] : ['waiting', 'idle']);
   const mayRun = (b) => may('apps:write', b.app ?? everyApp) && !b.continuous;
   const columns = [
     { title: 'Data', cell: (b) => b.name },
     { title: 'Target', class: 'word', cell: (b) => b.target },
-    { title: 'State', cell: (b) => html`<${State} value=${stateOf(b)[0]} tone=${stateOf(b)[1]} /><${Note} text=${b.error} />` },
+    { title: 'State', cell: (b) => html`<${DiskState} value=${b.state ?? 'unknown'} /><${Note} text=${b.error} />` },
     { title: 'Last', class: 'tight', cell: (b) => (b.last ? html`<${Time} value=${b.last} />` : 'never') },
     { title: 'Size', class: 'tight', cell: (b) => bytes(b.archive?.bytes ?? b.disk_bytes) },
     rows?.some(mayRun) && actionsColumn((b) => mayRun(b) && html`
@@ -80,7 +80,7 @@ function Actions({ id, volume: { disk, copies }, done }) {
     done(`Moved ${moved.volumes.join(', ')} to ${moved.to}.`);
   };
   const snapshot = async (form) => {
-    const { name } = await call('POST', `${pathOf(id)}/snapshots/${encodeURIComponent(form.get('name').trim())}`, {});
+    const { name } = await call('POST', snapshotPath(id, form.get('name').trim()), {});
     done(`Snapshot ${name} created.`);
   };
   return html`
@@ -98,10 +98,37 @@ function Actions({ id, volume: { disk, copies }, done }) {
 // localTime formats a time as the value of a datetime-local field.
 const localTime = (ms) => new Date(ms - new Date(ms).getTimezoneOffset() * 60000).toISOString().slice(0, 19);
 
+/**
+ * withOffset adds this device's time zone to the value of a datetime-local field. Errors then use that zone too.
+ * @param {string} value
+ */
+function withOffset(value) {
+  const date = new Date(value);
+  const minutes = -date.getTimezoneOffset();
+  const offset = new Date(Math.abs(minutes) * 60000).toISOString().slice(11, 16);
+  return `${localTime(date.getTime())}${minutes < 0 ? '-' : '+'}${offset}`;
+}
+
+/**
+ * inSeconds rounds ranges inward, so that every second that the page shows can be restored.
+ * @param {{from: string, to: string}[]} ranges
+ */
+const inSeconds = (ranges) => ranges
+  .map(({ from, to }) => ({ from: Math.ceil(Date.parse(from) / 1000), to: Math.floor(Date.parse(to) / 1000) }))
+  .filter(({ from, to }) => from <= to)
+  .map(({ from, to }) => ({ from: new Date(from * 1000).toISOString(), to: new Date(to * 1000).toISOString() }));
+
+const snapshotPath = (id, name) => `${pathOf(id)}/snapshots/${encodeURIComponent(name)}`;
+
+const RemoveSnapshot = ({ id, name, done }) => html`
+  <${ConfirmButton} label="Remove" name="Remove snapshot ${name}" title="Remove snapshot ${name} of ${id}?" danger
+    effect="This cannot be undone. The state that it names may then be deleted from the history. The present contents do not change."
+    run=${() => call('DELETE', snapshotPath(id, name)).then(() => done(`Snapshot ${name} removed.`))} />`;
+
 // Restore returns a disk to a snapshot, or to a second within a range of its history.
 function Restore({ id, point: { name, from, to }, done }) {
   const run = async (form) => {
-    const restored = await call('POST', '/restores', { volume: id, ...(name ? { snapshot: name } : { at: new Date(form.get('at')) }) });
+    const restored = await call('POST', '/restores', { volume: id, ...(name ? { snapshot: name } : { at: withOffset(form.get('at')) }) });
     const [{ time, snapshot }] = restored;
     const state = name ? `snapshot ${name}` : `its state of ${new Date(time).toLocaleString()}`;
     done(`Restored ${restored.map((r) => r.volume).join(', ')} to ${state}.${snapshot ? ` Snapshot ${snapshot} has the previous contents.` : ''}`);
@@ -113,16 +140,21 @@ function Restore({ id, point: { name, from, to }, done }) {
     <//>`;
 }
 
-function Disk({ id, volume: { disk, history, data }, done }) {
+function Disk({ id, volume: { disk, history, data, unavailable_snapshots: away = [] }, done }) {
   const copies = [
     { title: 'Node', cell: (c) => html`<${NodeLink} name=${c.node} />` },
     { title: 'State', cell: (c) => html`<${DiskState} value=${c.state} />${c.progress > 0 && c.progress < 1 && ` ${Math.floor(c.progress * 100)}%`}<${Note} text=${c.problem} />` },
   ];
-  const points = [...history?.ranges ?? [], ...history?.snapshots ?? []];
+  const points = [...inSeconds(history?.ranges ?? []), ...history?.snapshots ?? [], ...away];
+  const silent = history?.unreachable?.join(', ');
   const columns = [
     { title: 'Restore point', cell: (p) => (p.name ? `snapshot ${p.name}` : 'any second') },
     { title: 'Time', cell: (p) => (p.name ? html`<${Stamp} value=${p.time} />` : html`<${Stamp} value=${p.from} /> to <${Stamp} value=${p.to} />`) },
-    data && may('apps:write', data.app) && actionsColumn((p) => html`<${Restore} id=${id} point=${p} done=${done} />`),
+    { title: 'Stored on', cell: (p) => html`${p.nodes?.join(', ')} ${away.includes(p) && html`<${State} value="unavailable" tone="warn" />`}` },
+    data && may('apps:write', data.app) && actionsColumn((p) => !away.includes(p) && html`
+      <div class="actions">
+        <${Restore} id=${id} point=${p} done=${done} />${p.name && html`<${RemoveSnapshot} id=${id} name=${p.name} done=${done} />`}
+      </div>`),
   ];
   return html`
     <${Problem} error=${disk.problem && { detail: disk.problem, hint: disk.hint }} />
@@ -132,12 +164,16 @@ function Disk({ id, volume: { disk, history, data }, done }) {
     ]} /></div>
     <${Section} title="Copies"><${Table} caption="Copies" columns=${copies} rows=${disk.copies} empty="No other node has a copy." /><//>
     <${Section} title="History">
-      <${Table} caption="History" columns=${columns} rows=${points} empty="No history yet." />
+      ${silent && html`<div class="notice warn"><p>No response from ${silent}. Any history that is stored only there is unavailable.</p></div>`}
+      <${Table} caption="History" columns=${columns} rows=${points} empty=${silent ? 'No other node has a history.' : 'No history yet.'} />
     <//>`;
 }
 
 function Detail({ id }) {
-  const { data, error, reload } = useLoad(pathOf(id), useRefresh(60000)); // each request makes the nodes measure the files
+  // A request for the details makes the nodes measure the files. The list needs no node, and shows when to repeat it.
+  const list = useLoad('/volumes/copies', useRefresh(3000));
+  const state = JSON.stringify(list.data?.filter((v) => refOf(v) === id));
+  const { data, error, reload } = useLoad((list.data || list.error) && pathOf(id), [state, useTick(60000)]);
   const [outcome, report] = useOutcome();
   const files = data?.copies.filter((c) => !c.disk);
   const columns = [
