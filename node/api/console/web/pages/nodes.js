@@ -28,9 +28,11 @@ function List({ nodes, site }) {
 // DrainEffect shows the master's preview of a drain.
 function DrainEffect({ node }) {
   const { data: steps, error } = useLoad(`/nodes/${encodeURIComponent(node.id)}/drain`);
-  const item = (action, title, note) => {
-    const names = new Set(steps?.filter((s) => s.action === action).map((s) => `${s.app}/${s.service}`));
-    return names.size > 0 && html`<li><strong>${title}:</strong> ${[...names].join(', ')}. ${note}</li>`;
+  const describe = (s) => `${s.app}/${s.service}${s.to_name ? ` to ${s.to_name}` : ''}${s.why ? `: ${s.why}` : ''}`;
+  const item = (action, title) => {
+    const lines = [...new Set(steps?.filter((s) => s.action === action).map(describe))];
+    return lines.length > 0 && html`
+      <li><strong>${title}:</strong><ul>${lines.map((line) => html`<li><${Words} text=${line} /></li>`)}</ul></li>`;
   };
   return html`
     <p>${node.name} enters maintenance and receives no instances until you resume it.</p>
@@ -38,8 +40,8 @@ function DrainEffect({ node }) {
     <ul>
       ${steps?.length === 0 && html`<li>No instances are running on this node.</li>`}
       ${item('moves', 'Moves to other nodes')}
-      ${item('stays', 'Cannot move', 'No other node can run them, so they keep running here.')}
-      ${item('stops', 'Stops', 'Global and pinned services, and those with a volume on this node, cannot move. Their data is kept.')}
+      ${item('stays', 'Cannot move, and keeps running here')}
+      ${item('stops', 'Stops, and keeps its data')}
       ${node.role === 'master' && html`<li>The node remains a master.</li>`}
       <li>Containers started directly with Podman keep running.</li>
     </ul>`;
@@ -53,6 +55,27 @@ function DrainStatus({ node }) {
   const text = { moving: 'Instances are still moving or stopping.', done: 'The node is drained.' }[data.state]
     ?? `The node is not drained: ${data.reason}. Hint: ${data.hint}`;
   return html`<div class="notice ${data.state === 'stuck' ? 'warn' : ''}"><p><${Words} text=${text} /></p></div>`;
+}
+
+// MovedAway lists the instances that the masters have moved since the node entered maintenance.
+function MovedAway({ node }) {
+  const { instances } = useCluster();
+  const drained = node.status === 'Maintenance' && may('events:read');
+  const { data } = useLoad(drained && `/events?${new URLSearchParams({ since: node.status_since })}`, [instances]);
+  const moves = data?.filter((e) => e.data?.moved_from === node.id);
+  if (!moves?.length) return null;
+  const name = ({ data: { moved_instance: id } }) => {
+    const i = instances.find((other) => other.id === id);
+    return i ? html`<a href=${link('apps', i.app)}>${i.app}/${i.service}/${i.slot}</a>` : id;
+  };
+  return html`
+    <${Section} title="Moved away">
+      <${Table} caption="Instances that left ${node.name}" rows=${moves} columns=${[
+        { title: 'Instance', cell: name },
+        { title: 'Moved to', cell: (e) => html`<${NodeLink} name=${e.node} />` },
+        { title: 'When', cell: (e) => html`<${Time} value=${e.at} />` },
+      ]} />
+    <//>`;
 }
 
 // StatusButton offers the one transition that the node's state allows. It is a single button so that it keeps the focus.
@@ -170,6 +193,7 @@ function One({ id, nodes }) {
       lead=${html`<${NodeState} node=${node} /> ${facts} · changed <${Time} value=${node.status_since} />`}>
       <${Troubles} node=${node} />
       <${DrainStatus} node=${node} />
+      <${MovedAway} node=${node} />
       <${Section} title="Usage"><${Usage} node=${node} /><//>
       <${Work} node=${node} instances=${instances} />
       <${Disks} node=${node} />
