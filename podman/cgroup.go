@@ -63,6 +63,13 @@ func CgroupCounters(root string, c Container) (cpu time.Duration, memory uint64,
 	return cpu, memory, ok && known
 }
 
+// OOMKills returns how many processes the kernel has killed for lack of memory since it booted, on the machine or in
+// any cgroup, or 0 if that is unknown. root is "/" in production.
+func OOMKills(root string) uint64 {
+	n, _ := number(filepath.Join(root, "proc/vmstat"), "oom_kill")
+	return n
+}
+
 const cgroupSample = 250 * time.Millisecond
 
 // cgroup holds the cgroup directories of a container: one for cgroup v2, or one per controller for v1.

@@ -235,6 +235,7 @@ func New(o Options) (*Agent, error) {
 		Starting:      o.Starting,
 		EnsureParent:  o.EnsureParent,
 		Exited:        o.Exited,
+		OOMKills:      o.OOMKills,
 		Unverified:    o.Unverified,
 		Anonymous:     a.loadAnonymous(),
 		KeepAnonymous: a.saveAnonymous,

@@ -58,6 +58,8 @@ type Options struct {
 	EnsureParent func(name string) error
 	// Exited reports whether a container's main process is gone, without Podman. Optional.
 	Exited func(pid int) bool
+	// OOMKills returns how many processes the kernel has killed for lack of memory. It must not block. Optional.
+	OOMKills func() uint64
 	// Unverified reports whether a power cut may have interrupted the pull of an image. Optional.
 	Unverified func(image string) bool
 	// Settle flushes Podman's changes to disk.

@@ -337,6 +337,8 @@ func nextStep(i workload.InstanceStatus) string {
 		return "run `piccolo node resume " + i.NodeName + "` when its maintenance is done"
 	case code == workload.ReasonPullNotFound:
 		return "correct the image of " + i.Service + " in the Compose file, and deploy again"
+	case code == workload.ReasonOutOfMemory: // the kernel leaves nothing in its output
+		return i.MemoryHint()
 	case code == workload.ReasonImpaired: // its reason or the alert of its node has the step
 		return ""
 	case strings.HasPrefix(string(code), "pull_"): // its output would not help

@@ -129,6 +129,10 @@ func (h restartHistory) observe(
 			Message:  i.App + "/" + i.Service + " keeps restarting on " + i.NodeName,
 			Hint:     "run `piccolo logs " + i.App + "/" + i.Service + "` to see its output",
 		}
+		if i.ReasonCode == workload.ReasonOutOfMemory { // the kernel leaves nothing in its output
+			alert.Message += ": it runs out of memory"
+			alert.Hint = i.MemoryHint()
+		}
 		key := [2]string{i.Node, i.ID}
 		s, known := h[key]
 		if now.Sub(s.last) >= loopGap {

@@ -133,7 +133,10 @@ func (i InstanceStatus) absence() string {
 // progress describes the state of an instance that is on a node but not ready.
 func (i InstanceStatus) progress() Text {
 	on := " on " + i.NodeName
+	failed := i.State == StateFailed || i.State == StateBackOff || i.Failures > 0
 	switch {
+	case failed && i.ReasonCode == ReasonOutOfMemory:
+		return Say("it runs out of memory" + on)
 	case i.State == StateFailed:
 		return Say("it has failed" + on)
 	case i.State == StateUnhealthy && i.ReasonCode == ReasonImpaired:

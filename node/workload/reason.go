@@ -14,6 +14,8 @@ const (
 	// ReasonImpaired means that the instance is Unhealthy although no health check has failed: it is paused, or its
 	// node has a fault.
 	ReasonImpaired ReasonCode = "impaired"
+	// ReasonOutOfMemory means that the instance's last run was killed for lack of memory. It stays during the next run.
+	ReasonOutOfMemory ReasonCode = "out_of_memory"
 	// ReasonPlanPending means that the node has not applied the plan with the instance yet.
 	ReasonPlanPending ReasonCode = "plan_pending"
 
@@ -51,6 +53,12 @@ func Unhealthy(times int, output string) Text {
 		why = Say(why, Output(": "+output))
 	}
 	return why
+}
+
+// MemoryHint returns what to do about an instance with ReasonOutOfMemory.
+func (i InstanceStatus) MemoryHint() string {
+	return "raise the memory limit of " + i.App + "/" + i.Service + ", or free memory on its node; " +
+		"`piccolo top` shows the usage"
 }
 
 // Why returns the instance's reason.

@@ -207,7 +207,7 @@ func (w *Runner) supervise(j *job) {
 		w.endJob(j, workload.Say("container was removed"))
 	case !barred && !late && u.verdict != verdictDone && u.verdict != verdictFailed: // not judged yet, or to be retried
 	case u.ctr.ExitCode != 0 || u.ctr.CutOff:
-		w.endJob(j, workload.Say(ended(u.ctr)))
+		w.endJob(j, w.exitReason(u))
 	default:
 		w.endJob(j, noReason)
 	}

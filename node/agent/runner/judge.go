@@ -3,6 +3,7 @@ package runner
 import (
 	"fmt"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/cenkalti/backoff/v7"
@@ -96,6 +97,40 @@ func ended(c *podman.Container) string {
 	return what
 }
 
+// exitReason is like ended for a unit's container, and recognizes a lack of memory.
+//
+// Podman 4.3 does not report that, and the container's cgroup is gone when it has exited. What remains is the kernel's
+// count of the processes that it has killed for lack of memory. If that rose during a run that ended with SIGKILL, the
+// container was very likely among them.
+func (w *Runner) exitReason(u *unit) workload.Text {
+	what := ended(u.ctr)
+	killed := u.ctr.ExitCode == signalled+int(syscall.SIGKILL) && u.ending == endingNone
+	switch {
+	case u.ctr.CutOff:
+	case u.ctr.OOMKilled:
+		return workload.ReasonOutOfMemory.Say(what)
+	case killed && w.oomKills() > u.oomKills:
+		return workload.ReasonOutOfMemory.Say(what, ", probably for lack of memory")
+	}
+	return workload.Say(what)
+}
+
+func (w *Runner) oomKills() uint64 {
+	if w.opts.OOMKills == nil {
+		return 0
+	}
+	return w.opts.OOMKills()
+}
+
+// showMemoryKill explains in the status of a restarted container that its previous run lacked memory. The restart may
+// be immediate, so the state BackOff is too short for anyone to see.
+func (u *unit) showMemoryKill(s *workload.InstanceStatus) {
+	restarted := s.State == workload.StateStarting || s.State.Runs()
+	if restarted && s.Reason == "" && u.lastExit.Code == workload.ReasonOutOfMemory {
+		s.SetWhy(workload.Say("the previous run was ", u.lastExit))
+	}
+}
+
 // span formats d, rounded for display.
 func span(d time.Duration) string {
 	switch {
@@ -114,6 +149,7 @@ func (u *unit) allowImmediateStart() {
 	u.ending = endingNone
 	u.verdict = verdictRetry
 	u.retryAt = 0
+	u.lastExit = noReason
 }
 
 // excused reports whether the container's last exit does not count as a failure, because it happened while the node or
@@ -134,6 +170,7 @@ func (u *unit) succeeded() bool {
 func (w *Runner) judge(u *unit, log []string) {
 	excused := u.excused(u.want.Spec.Restart)
 	cause := u.ending
+	u.lastExit = w.exitReason(u)
 	u.judged = u.ctr.StartedAt
 	u.ending = endingNone
 	u.exit = u.ctr.ExitCode
@@ -149,12 +186,12 @@ func (w *Runner) judge(u *unit, log []string) {
 		u.retryAt = 0
 		if restart.Policy == workload.RestartNo {
 			u.verdict = verdictFailed
-			explanation := givenUp(workload.Say(ended(u.ctr)), restart, 0)
+			explanation := givenUp(u.lastExit, restart, 0)
 			w.signalOrExplain(u, workload.StateFailed, workload.LifeGivenUp, explanation)
 		}
 		return
 	}
-	why := workload.Say(ended(u.ctr))
+	why := u.lastExit
 	failed := u.exit != 0
 	if cause == endingUnhealthy {
 		why = u.unhealthyReason

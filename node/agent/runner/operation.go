@@ -171,6 +171,7 @@ func (w *Runner) after(ctx context.Context, u *unit, id string, then func()) fun
 // start starts the unit's existing container.
 func (w *Runner) start(u *unit) {
 	u.restart = false
+	u.oomKills = w.oomKills()
 	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, noReason)
 	c := *u.ctr
 	again := !u.ctr.StartedAt.IsZero() && (u.want.Gate == "" || u.failures > 0)

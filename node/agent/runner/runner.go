@@ -90,6 +90,8 @@ type Options struct {
 	Kill func(c podman.Container) error
 	// Exited reports whether a container's main process is gone, without Podman. Optional.
 	Exited func(pid int) bool
+	// OOMKills returns how many processes the kernel has killed for lack of memory. It must not block. Optional.
+	OOMKills func() uint64
 	// Drain blocks until traffic is no longer routed to an instance that is being removed.
 	Drain func(ctx context.Context, i workload.Instance)
 	// MetElsewhere reports whether an instance on another node satisfies a dependency of app. It must not
@@ -512,6 +514,7 @@ func (w *Runner) unit(id string) *unit {
 	u := w.units[id]
 	if u == nil {
 		u = newUnit(id)
+		u.oomKills = w.oomKills()
 		u.asked = w.begun // the snapshot may still show the container of a deleted unit with this ID
 		w.units[id] = u
 		w.reorder()

@@ -108,6 +108,9 @@ type exitHistory struct {
 	log                []string
 	delays             *backoff.ExponentialBackOff
 	ending             ending
+	// lastExit describes the end of the previous run. oomKills is the result of Options.OOMKills before the current one.
+	lastExit workload.Text
+	oomKills uint64
 	// rested means that the container was stopped on request, so its next start is no restart.
 	rested bool
 	// seenRunning means that this daemon has seen the container running.
@@ -302,6 +305,7 @@ func (w *Runner) status(u *unit) workload.InstanceStatus {
 		s.HealthyWithin = new(topology.Duration)
 	}
 	w.showImpaired(u, &s)
+	u.showMemoryKill(&s)
 	w.hideRun(u, &s)
 	return s
 }
