@@ -71,6 +71,8 @@ type Hooks struct {
 	SignOuts     SignOuts
 	// OldCopies returns Status.OldCopies for all apps.
 	OldCopies func() []string
+	// BackupAdvice returns the advice on the cluster's own backup that the active alerts do not give.
+	BackupAdvice func(active []workload.Alert) []string
 	// Forecast sets Status.Forecast and Status.Unprotected.
 	Forecast func(auth.Principal, *Status)
 	// ClosedPorts returns a problem for each service that does not listen on a published port.
