@@ -254,6 +254,9 @@ func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployReque
 	notes = slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app), s.Hooks.WarningsFor(p, app))
 	app.Original = r.App.Original
 	app.Project = r.App.Project
+	if app.Project != nil && app.Project.Validate() == nil { // not every client drops the unused variables
+		app.Project = new(compose.WithoutUnusedVariables(*app.Project))
+	}
 	var changed bool
 	if len(r.Services)+len(r.Recreate) > 0 {
 		app, changed, err = s.AppRecords.PutServices(ctx, app, p.String(), r.Services, r.Recreate)

@@ -8,9 +8,15 @@ import (
 
 type clientFormatKey struct{}
 
-// WithClientFormat records that a client of the given format has encoded the app in a deploy request.
+// WithClientFormat records that a client of the given format has sent a deploy, or a request for a project.
 func WithClientFormat(ctx context.Context, format int) context.Context {
 	return context.WithValue(ctx, clientFormatKey{}, format)
+}
+
+// ClientFormat returns the format that WithClientFormat has recorded, or 0.
+func ClientFormat(ctx context.Context) int {
+	format, _ := ctx.Value(clientFormatKey{}).(int)
+	return format
 }
 
 // keepsUnknown refuses a deploy that removes settings which its client cannot know, because the client may have dropped

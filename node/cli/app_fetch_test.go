@@ -86,13 +86,7 @@ type checkout struct {
 func startProjectCluster(t *testing.T) *projectCluster {
 	t.Parallel()
 	c := &projectCluster{Cluster: featuretest.Start(t, editor.Serve, volume.Serve), t: t}
-	server := httptest.NewUnstartedServer(c.Handler(func(o *rest.HandlerOptions) {
-		o.Uploads = deploy.NewReader([]string{"piccolo", "read-upload"}, filepath.Join(t.TempDir(), "upload"))
-	}))
-	server.Listener = tls.NewListener(server.Listener, c.Main.ServerTLS())
-	server.Start()
-	t.Cleanup(server.Close)
-	c.url = "https://" + server.Listener.Addr().String()
+	c.url = c.listen(func(*rest.HandlerOptions) {})
 	c.first = c.checkout("home")
 	for name, text := range keptFiles() {
 		c.first.save(name, text)
@@ -101,6 +95,17 @@ func startProjectCluster(t *testing.T) *projectCluster {
 	c.Must(os.Chmod(c.first.path+"/site/password", 0o600))
 	c.first.deploy("revision 1")
 	return c
+}
+
+// listen starts a server that accepts uploads, and returns its URL.
+func (c *projectCluster) listen(change func(*rest.HandlerOptions)) string {
+	server := httptest.NewUnstartedServer(c.Handler(change, func(o *rest.HandlerOptions) {
+		o.Uploads = deploy.NewReader([]string{"piccolo", "read-upload"}, filepath.Join(c.t.TempDir(), "upload"))
+	}))
+	server.Listener = tls.NewListener(server.Listener, c.Main.ServerTLS())
+	server.Start()
+	c.t.Cleanup(server.Close)
+	return "https://" + server.Listener.Addr().String()
 }
 
 func (c *projectCluster) checkout(name string) checkout {

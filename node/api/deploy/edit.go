@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"io/fs"
@@ -13,6 +14,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/envfile"
 	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/node/workload/tree"
 	"piccolo.io/piccolo/topology"
@@ -27,7 +29,7 @@ type Edit struct {
 	Deleted []string
 
 	// uploaded lists the files that save has received.
-	uploaded []string
+	uploaded []keptproject.ProjectFile
 }
 
 // save writes the edited project as `piccolo app fetch` would.
@@ -81,7 +83,7 @@ func (e *Edit) apply(parts *multipart.Reader) (keptproject.Project, error) {
 			return project, err
 		}
 		files[f.Path] = f
-		e.uploaded = append(e.uploaded, f.Path)
+		e.uploaded = append(e.uploaded, f)
 	}
 	project.Files = nil
 	for _, name := range slices.Sorted(maps.Keys(files)) {
@@ -112,13 +114,43 @@ func (e *Edit) check(read compose.Result) error {
 	if read.Project == nil {
 		return api.Invalidf("deploy: the edited project is too large to keep").WithHint(editHint)
 	}
-	for _, name := range e.uploaded {
+	for _, f := range e.uploaded {
+		name := f.Path
 		if e.Project.File(name).Path == "" && read.Project.File(name).Path == "" {
 			return api.Invalidf("deploy: the new file %s is not used, or the project has too many files", name).
 				WithHint("mount it or name it in the Compose file, or delete it")
 		}
 	}
 	return nil
+}
+
+// dropped warns about the lines of edited env files that the cluster does not keep, because they exist nowhere else.
+func (e *Edit) dropped(next keptproject.Project) (warnings []compose.Finding) {
+	for _, f := range e.uploaded {
+		kept := next.File(f.Path)
+		if !kept.HasText() || kept.Text == f.Text {
+			continue
+		}
+		seen := map[string]bool{"": true}
+		for _, s := range envfile.Split(kept.Text) {
+			seen[strings.TrimSpace(s.Text)] = true
+		}
+		lost := map[string]bool{}
+		for _, s := range envfile.Split(compose.WithoutSecrets(f.Text, kept.Text)) {
+			if !seen[strings.TrimSpace(s.Text)] {
+				lost[cmp.Or(s.Name, "the comments")] = true
+			}
+		}
+		names := strings.Join(slices.Sorted(maps.Keys(lost)), ", ")
+		if len(lost) > 0 {
+			warnings = append(warnings, compose.Finding{
+				File:    f.Path,
+				Message: "the cluster keeps only the variables that the project uses, so it drops " + names,
+				Warning: true,
+			})
+		}
+	}
+	return warnings
 }
 
 // warnOfLeft reports the files that stay on a node although the project no longer has them. In a fetched project, those

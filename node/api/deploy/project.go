@@ -21,7 +21,8 @@ type KeptProject struct {
 }
 
 // GetProject returns the Compose files, env files and small text files of a revision. The files of secrets, private
-// keys, and mounted files that not everyone may read are listed without their content.
+// keys, and mounted files that not everyone may read are listed without their content. Only an administrator gets
+// the unused variables that release 1.0 has kept.
 var GetProject = op.Op[api.AppConfigQuery, KeptProject]{
 	ID: "getAppProject", Route: "GET /api/v1/apps/{app}/project", Summary: "show an app's project files",
 	Needs: auth.ConfigsRead, On: func(q api.AppConfigQuery) auth.Resource { return auth.OfApp(q.App) },

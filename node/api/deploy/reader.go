@@ -109,10 +109,14 @@ func (r *Reader) Read(
 		return compose.Result{}, err
 	}
 	read, err := r.ask(ctx, q, home)
-	if err == nil && q.Edited {
-		err = q.Edit.check(read)
+	if err != nil || !q.Edited {
+		return read, err
 	}
-	return read, err
+	if err := q.Edit.check(read); err != nil {
+		return read, err
+	}
+	read.Warnings = append(read.Warnings, q.Edit.dropped(*read.Project)...)
+	return read, nil
 }
 
 func (r *Reader) ask(

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/node/workload/tree"
 )
@@ -43,6 +44,7 @@ func (k KeptProject) Undone(next *keptproject.Project, since Baseline, zone *tim
 	if k.Project == nil || next == nil {
 		return nil
 	}
+	k.Project = new(compose.WithoutUnusedVariables(*k.Project)) // next lacks them anyway
 	changes := map[int64]keptproject.ProjectChange{}
 	files := map[int64]tree.Tree{}
 	add := func(path string, c keptproject.ProjectChange) {

@@ -211,7 +211,7 @@ func (h *Handler) run(route route, w http.ResponseWriter, r *http.Request) (err 
 	if asOf := h.opts.Service.AsOf(c.Context()); asOf != nil && !route.Is(op.Public) {
 		w.Header().Set(api.AsOfHeader, asOf.UTC().Format(time.RFC3339Nano))
 	}
-	if route.ID == api.DeployApp.ID {
+	if route.ID == api.DeployApp.ID || route.ID == deploy.GetProject.ID {
 		format, _ := strconv.Atoi(r.Header.Get(api.FormatHeader)) // 0 if absent
 		c.Request = c.WithContext(api.WithClientFormat(c.Context(), format))
 	}

@@ -9,6 +9,8 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/keptproject"
 )
 
 type server struct{ *feature.Host }
@@ -34,5 +36,28 @@ func (s server) project(ctx context.Context, p auth.Principal, q api.AppConfigQu
 	}
 	var err error
 	out.Project, err = s.Revisions().Project(ctx, out.Spec)
-	return out, err
+	if out.Project == nil {
+		return out, err
+	}
+	// Release 1.0 has kept all of .env. Edits are based on this answer, so they cannot use the rest either.
+	if p.Confined() {
+		out.Project = new(compose.WithoutUnusedVariables(*out.Project))
+	}
+	if format := api.ClientFormat(ctx); 0 < format && format < mergesEnvFormat {
+		hideEnvChanges(out.Project)
+	}
+	return out, nil
+}
+
+// mergesEnvFormat is the first format whose `app fetch --update` merges an env file. Earlier ones overwrite a file that
+// has changed in the cluster, which would delete the user's other variables.
+const mergesEnvFormat = 6
+
+func hideEnvChanges(project *keptproject.Project) {
+	envFiles := compose.EnvFiles(*project)
+	for i, f := range project.Files {
+		if slices.Contains(envFiles, f.Path) {
+			project.Files[i].Changed.Version = 0
+		}
+	}
 }

@@ -69,16 +69,22 @@ func (p *project) collect(selected []string) *keptproject.Project {
 		}
 	}
 	c.addMounts()
-	for _, name := range slices.Sorted(maps.Keys(c.entries)) {
-		f := c.entries[name]
-		f.Writable = slices.ContainsFunc(c.paths, func(m mountedPath) bool { return m.writable && inside(name, m.rel) })
-		c.out.Files = append(c.out.Files, f)
-	}
+	c.listEntries()
 	c.out.Built = p.built
 	if c.out.Validate() != nil || !c.fitsInRequest() {
 		return nil
 	}
 	return &c.out
+}
+
+// listEntries sets the project's files to the entries.
+func (c *collector) listEntries() {
+	c.out.Files = nil
+	for _, name := range slices.Sorted(maps.Keys(c.entries)) {
+		f := c.entries[name]
+		f.Writable = slices.ContainsFunc(c.paths, func(m mountedPath) bool { return m.writable && inside(name, m.rel) })
+		c.out.Files = append(c.out.Files, f)
+	}
 }
 
 // fitsInRequest reports whether a deploy can carry the project beside the app.

@@ -33,7 +33,8 @@ func (in *inputs) recording(env template.Mapping) template.Mapping {
 	}
 }
 
-// addEnvFiles adds the env files, and a VariablesFile with the values that came from elsewhere.
+// addEnvFiles adds what the project uses of its env files, and a VariablesFile with the values that came from
+// elsewhere.
 func (c *collector) addEnvFiles() {
 	c.findPassedVariables()
 	var kept []string
@@ -46,13 +47,20 @@ func (c *collector) addEnvFiles() {
 	if !slices.Equal(kept, []string{".env"}) {
 		c.out.Options.EnvFiles = kept
 	}
-	for _, file := range slices.Concat(c.includedEnvFiles(), c.inputs.serviceFiles) {
+	others := slices.Concat(c.includedEnvFiles(), c.inputs.serviceFiles)
+	for _, file := range others {
 		if c.folder.exists(file) { // it may be optional
-			text := c.entries[c.addEnvFile(file)].Text
+			c.addEnvFile(file)
 			c.require(file)
-			lookup := dotenv.LookupFn(c.inputs.recording(c.env.Resolve))
-			_, _ = parseEnv(text, lookup) // only to record the variables that it refers to
 		}
+	}
+	c.listEntries()
+	for _, f := range findUses(c.out, c.env).apply().Files {
+		c.entries[f.Path] = f
+	}
+	lookup := dotenv.LookupFn(c.inputs.recording(c.env.Resolve))
+	for _, file := range others {
+		_, _ = parseEnv(c.entries[c.projectPath(file)].Text, lookup) // only to record the variables that it refers to
 	}
 	provided := types.Mapping{"PWD": c.env["PWD"]}
 	for _, rel := range kept {
@@ -85,15 +93,15 @@ func (c *collector) findPassedVariables() {
 }
 
 // includedEnvFiles returns the files from which included projects may take their variables.
-func (c *collector) includedEnvFiles() (files []string) {
-	for _, s := range c.sources {
+func (p *project) includedEnvFiles() (files []string) {
+	for _, s := range p.sources {
 		add := func(n *yaml.Node, suffix string) {
 			if n == nil {
 				return
 			}
 			for _, item := range append([]*yaml.Node{n}, n.Content...) {
 				if item.Kind == yaml.ScalarNode && n.Kind != yaml.MappingNode {
-					files = append(files, filepath.Join(filepath.Dir(s.path), c.expand(item.Value), suffix))
+					files = append(files, filepath.Join(filepath.Dir(s.path), p.expand(item.Value), suffix))
 				}
 			}
 		}

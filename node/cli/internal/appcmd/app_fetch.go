@@ -148,7 +148,7 @@ func (a *Commands) fetchInto(out *fetchResult, project keptproject.Project, upda
 	defer dir.Close()
 	out.Compared = !isEmptyProject(out.Dir)
 	if out.Compared {
-		return a.compareProject(out, dir, project, update)
+		return a.compareProject(out, dir, compose.WithoutUnusedVariables(project), update)
 	}
 	if err := compose.WriteProject(dir, project); err != nil {
 		return err
@@ -167,8 +167,19 @@ func (a *Commands) compareProject(out *fetchResult, dir *os.Root, project keptpr
 	baseline := a.projectBaseline(out.Dir, project)
 	_, err := dir.Stat(compose.FetchedFile)
 	isOriginal := err != nil
+	env := readLocalEnv(dir, project)
 	for _, f := range project.Files {
 		local := readLocalFile(dir, f.Path)
+		if f.HasText() && local.HasText() && slices.Contains(env.files, f.Path) {
+			compared, err := env.compare(dir, local, f, baseline, update)
+			if err != nil {
+				return err
+			}
+			if compared.State != "" {
+				out.Files = append(out.Files, compared)
+			}
+			continue
+		}
 		addedWithoutText := f.Omitted != "" && !f.Directory && f.Changed.Version > baseline.Version
 		if addedWithoutText && local.Path == "" && isOriginal && !f.Writable { // a deploy would remove it
 			out.Files = append(out.Files, fetchedFile{Path: f.Path, State: fileMissing, Changed: f.Changed})

@@ -300,6 +300,9 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 	request.Deployed = func(string) (compose.Deployed, error) {
 		running, _ := s.h.Revisions().Running(name) // zero for a new app
 		project, err := s.h.Revisions().Project(ctx, running)
+		if project != nil { // a commit must not get the unused variables that release 1.0 has kept
+			project = new(compose.WithoutUnusedVariables(*project))
+		}
 		return compose.Deployed{Project: project, App: running}, err
 	}
 	form := multipart.NewReader(bytes.NewReader(a.form.Bytes()), a.boundary)
