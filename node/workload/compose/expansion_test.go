@@ -9,15 +9,17 @@ import (
 
 // TestExpansionIsBounded: a small file that would expand beyond a board's memory is refused before it is expanded.
 func TestExpansionIsBounded(t *testing.T) {
-	for name, content := range map[string]string{
-		"port ranges":            "services: {a: {image: a, ports: ['1-65535:1-65535', '1-65535:1-65535/udp']}}",
-		"ranges from variables":  "services: {a: {image: a, ports: ['${ALL}:${ALL}', '${ALL}:${ALL}/udp']}}",
-		"aliases of port ranges": "x-one: &one 1-65535\nx-list: &list [*one]\nservices: {a: {image: a, ports: *list}, b: {image: a, ports: *list}}",
-		"aliases of a long text": "x-a: &a " + strings.Repeat("x", 100_000) + "\nservices: {a: {image: a, command: [" + strings.Repeat("*a,", 300) + "]}}",
+	const ports, values = "the port ranges have 65535 ports: the limit is 10000", "expand to more than 100000 values"
+	for name, c := range map[string]struct{ content, want string }{
+		"a port range":           {"services:\n  a:\n    image: a\n    ports: [1-65535]", "compose.yaml:4: " + ports},
+		"port ranges":            {"services: {a: {image: a, ports: ['1-65535:1-65535', '1-65535:1-65535/udp']}}", ports},
+		"ranges from variables":  {"services: {a: {image: a, ports: ['${ALL}:${ALL}']}}", ports},
+		"aliases of port ranges": {"x-one: &one 1-6000\nx-list: &list [*one]\nservices: {a: {image: a, ports: *list}, b: {image: a, ports: *list}}", "have 12000 ports"},
+		"aliases of a long text": {"x-a: &a " + strings.Repeat("x", 100_000) + "\nservices: {a: {image: a, command: [" + strings.Repeat("*a,", 300) + "]}}", values},
 	} {
-		_, err := compose.Load(t.Context(), compose.Options{Dir: project(t, "compose.yaml", content, ".env", "ALL=1-65535")})
-		if err == nil || !strings.Contains(err.Error(), "expand to more than 100000 values") {
-			t.Errorf("%s: error = %.200v, want the limit of 100000 values", name, err)
+		_, err := compose.Load(t.Context(), compose.Options{Dir: project(t, "compose.yaml", c.content, ".env", "ALL=1-65535")})
+		if err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: error = %.200v, want %q", name, err, c.want)
 		}
 	}
 	load(t, compose.Options{}, "compose.yaml", "services: {a: {image: a, environment: {TCP: 1-65535, UDP: 1-65535}, ports: ['7000-7009:7000-7009']}}")

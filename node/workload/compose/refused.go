@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/xrash/smetrics"
 
+	"piccolo.io/piccolo/node/workload/envfile"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -45,7 +47,7 @@ func (p *project) complaint(text string) (again bool) {
 	}
 	if len(path) == 0 && unknown == nil {
 		f.File, f.Line = p.sources.mention(f.Message)
-		p.errors = append(p.errors, f)
+		p.errors = append(p.errors, p.atVariable(f, text))
 		p.partial = true
 		return false
 	}
@@ -115,6 +117,41 @@ func (p *project) complaint(text string) (again bool) {
 	}
 	p.partial = p.partial || !again
 	return again && len(p.errors) < maxRefused
+}
+
+// atVariable moves a finding to the variable that has supplied the value with which compose-go's complaint ends, such
+// as an invalid port. It returns f unchanged if a Compose file has that value, or no variable does.
+func (p *project) atVariable(f Finding, complaint string) Finding {
+	_, value, ok := strings.CutLast(complaint, ": ")
+	hasValue := func(text string) bool {
+		parts := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(`:/"'`, r) })
+		return slices.Contains(parts, value)
+	}
+	if _, line := p.sources.first(hasValue); !ok || line > 0 {
+		return f
+	}
+	for _, file := range slices.Backward(slices.Concat(p.includedEnvFiles(), p.inputs.envFiles)) {
+		file, _ = filepath.Abs(file) // empty on error
+		rel := p.relativePath(file)
+		if p.folder != "" && !staysInside(rel) { // the variables of the console's form
+			continue
+		}
+		content, _ := p.readText(rel)
+		line := 1
+		for _, s := range envfile.Split(content.Text) {
+			if p.inputs.variables[s.Name] && hasValue(s.Value) {
+				return Finding{File: rel, Line: line, Message: "variable " + s.Name + ": " + f.Message}
+			}
+			line += strings.Count(s.Text, "\n")
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.inputs.variables)) {
+		if hasValue(p.env[name]) {
+			file, line := p.sources.variable(name)
+			return Finding{File: file, Line: line, Message: "variable " + name + ": " + f.Message}
+		}
+	}
+	return f
 }
 
 // unknownKeys matches compose-go's error for unknown keys.

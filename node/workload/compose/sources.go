@@ -26,6 +26,9 @@ const (
 	// maxFile limits the size of a Compose file, and maxNodes the number of YAML nodes after alias expansion.
 	maxFile  = 1 << 20
 	maxNodes = 100_000
+	// maxRangePorts limits the ports in a file's ranges before compose-go expands them, which takes 3 KB for each. No
+	// more would fit in workload.MaxAppSize.
+	maxRangePorts = 10_000
 	// maxFiles limits the files read to look up line numbers, and maxDepth the nesting of extends and merges.
 	maxFiles = 100
 	maxDepth = 8
@@ -88,31 +91,40 @@ func spellNulls(n *yaml.Node) {
 	}
 }
 
-// bounded rejects a document that expands beyond maxNodes. The expand function substitutes variables in ports.
+// bounded rejects a document that expands beyond maxNodes or maxRangePorts. The expand function substitutes variables
+// in ports.
 func bounded(name string, doc *yaml.Node, expand func(string) string) error {
-	if size(doc, map[*yaml.Node]int{}, expand) > maxNodes {
-		return fmt.Errorf("%s: aliases and port ranges expand to more than %d values, or an alias refers to itself",
-			name, maxNodes)
+	if size(doc, map[*yaml.Node]int{}) > maxNodes {
+		return fmt.Errorf("%s: aliases expand to more than %d values, or an alias refers to itself", name, maxNodes)
+	}
+	total := 0
+	for _, port := range portsBelow(nodeAt(root(doc), "services")) {
+		total += rangeSize(expand(port.Value))
+		if total > maxRangePorts {
+			return wrong(Finding{
+				File:    name,
+				Line:    port.Line,
+				Message: fmt.Sprintf("the port ranges have %d ports: the limit is %d", total, maxRangePorts),
+				Hint:    "use smaller ranges, or network_mode: host for a service that needs many ports",
+			})
+		}
 	}
 	return nil
 }
 
 // size returns the number of nodes after alias expansion, or more than maxNodes for a recursive anchor. Long strings
-// and port ranges count as several nodes.
-func size(n *yaml.Node, known map[*yaml.Node]int, expand func(string) string) int {
+// count as several nodes.
+func size(n *yaml.Node, known map[*yaml.Node]int) int {
 	if got, ok := known[n]; ok {
 		return got
 	}
 	known[n] = maxNodes + 1 // placeholder that detects cycles
 	total := 1 + len(n.Value)/bytesPerNode
 	if n.Alias != nil {
-		total += size(n.Alias, known, expand)
+		total += size(n.Alias, known)
 	}
-	for i, c := range n.Content {
-		if n.Kind == yaml.MappingNode && i%2 == 1 && n.Content[i-1].Value == "ports" {
-			total += portsInRanges(c, expand)
-		}
-		total = min(total+size(c, known, expand), maxNodes+1)
+	for _, c := range n.Content {
+		total = min(total+size(c, known), maxNodes+1)
 	}
 	known[n] = total
 	return total
@@ -124,16 +136,31 @@ const bytesPerNode = 256
 // containerPorts matches the range at the end of a port's short syntax.
 var containerPorts = lean.Regexp(`\b(\d{1,5})-(\d{1,5})(?:/\w+)?$`)
 
-// portsInRanges counts the entries that compose-go creates for the ranges in a list of ports.
-func portsInRanges(list *yaml.Node, expand func(string) string) (total int) {
-	for _, port := range cmp.Or(list.Alias, list).Content {
-		if m := containerPorts.FindStringSubmatch(expand(cmp.Or(port.Alias, port).Value)); m != nil {
-			first, _ := strconv.Atoi(m[1])
-			last, _ := strconv.Atoi(m[2])
-			total = min(total+max(last-first, 0), maxNodes+1)
+// portsBelow returns the items of the lists of ports at any depth of a node, which may be nil.
+func portsBelow(n *yaml.Node) (ports []*yaml.Node) {
+	content := contentOf(n)
+	for i, c := range content {
+		isList := i%2 == 1 && content[i-1].Value == "ports"
+		if !isList {
+			ports = append(ports, portsBelow(c)...)
+			continue
+		}
+		for _, port := range contentOf(c) {
+			ports = append(ports, cmp.Or(port.Alias, port))
 		}
 	}
-	return total
+	return ports
+}
+
+// rangeSize counts the entries that compose-go creates for a range in a port's short syntax. It returns 0 for others.
+func rangeSize(port string) int {
+	m := containerPorts.FindStringSubmatch(port)
+	if m == nil {
+		return 0
+	}
+	first, _ := strconv.Atoi(m[1])
+	last, _ := strconv.Atoi(m[2])
+	return max(last-first+1, 0)
 }
 
 // content encodes the file for compose-go, without the parts that were dropped.
