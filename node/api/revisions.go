@@ -81,6 +81,8 @@ type AppDiffQuery struct {
 	From int `query:"from"`
 	// To defaults to the desired revision.
 	To int `query:"to"`
+	// Rollback compares From with the result of rolling it back to To, in which secrets may keep their values.
+	Rollback bool `query:"rollback"`
 }
 
 // AppDiff lists what differs between two revisions of an app.
@@ -91,9 +93,12 @@ type AppDiff struct {
 	Changes []workload.Difference `json:"changes"`
 	// Summary is Changes in the user's names, for display.
 	Summary []workload.Difference `json:"summary,omitempty"`
+	// Notes says what a rollback does with each secret that was replaced.
+	Notes []string `json:"notes,omitempty"`
 }
 
 // DiffApp compares two revisions. Environment values and commands are compared only if the caller may see them.
+// A secret with another value is named, without its values.
 var DiffApp = op.Op[AppDiffQuery, AppDiff]{
 	ID: "diffApp", Route: "GET /api/v1/apps/{app}/diff", Summary: "compare two revisions of an app",
 	Needs: auth.AppsRead, On: func(q AppDiffQuery) auth.Resource { return auth.OfApp(q.App) },
@@ -121,12 +126,17 @@ func (s *Service) diffApp(_ context.Context, p auth.Principal, q AppDiffQuery) (
 	if err != nil {
 		return AppDiff{}, err
 	}
+	var notes []string
+	if q.Rollback {
+		to, notes = s.planRollback(from, to)
+	}
 	return AppDiff{
 		App:     q.App,
 		From:    from.Revision,
 		To:      to.Revision,
 		Changes: compose.Diff(from, to),
 		Summary: compose.Summary(from, to),
+		Notes:   notes,
 	}, nil
 }
 

@@ -26,8 +26,14 @@ func (v View) App(name string) (workload.App, error) {
 	return app, noApp(name, err)
 }
 
-// RollbackTarget returns the revision that a rollback would deploy, or an error for the user.
-func (v View) RollbackTarget(r RollbackRequest) (workload.App, error) { return v.s.rollbackTarget(r) }
+// RollbackTarget returns the revision to which a rollback with data returns, or an error for the user.
+func (v View) RollbackTarget(r RollbackRequest) (workload.App, error) {
+	if r.DryRun {
+		return workload.App{}, Invalidf("a rollback with data has no dry run: nothing was changed").
+			WithHint("preview the rollback without its data")
+	}
+	return v.s.rollbackTarget(r)
+}
 
 // Volumes returns the named volumes that the nodes report, sorted by app, name and node.
 func (v View) Volumes() []workload.KeptVolume { return v.s.AppStatus.Volumes() }

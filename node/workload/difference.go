@@ -9,7 +9,8 @@ type Difference struct {
 	// From and To are YAML on one line. From is empty for an added key, and To for a removed one.
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
-	// Content is set instead of From and To, in a summary only. It names a file, directory or secret with new content.
+	// Content is set instead of From and To. It names a shared secret or config with other content, as "secret NAME".
+	// In a summary, it also names such a file, directory or secret of the project.
 	Content string `json:"content,omitempty"`
 	// Lines has the changed lines of Content as the hunks of a unified diff, in a dry run only. It may be truncated.
 	Lines string `json:"lines,omitempty"`

@@ -96,11 +96,11 @@ func (m *Manager) keptVersions(app workload.App) map[string]string {
 }
 
 // OutdatedFiles returns, by app, the secrets and configs whose replaced content the app uses. It omits apps that are
-// stopped or were rolled back automatically.
+// stopped.
 func (m *Manager) OutdatedFiles() map[string][]string {
 	out := map[string][]string{}
 	for _, s := range m.States() {
-		if kept := m.keptVersions(s.App); len(kept) > 0 && !s.Record.Stopped && !s.Rollout.WentBack(s.Record) {
+		if kept := m.keptVersions(s.App); len(kept) > 0 && !s.Record.Stopped {
 			out[s.App.Name] = slices.Sorted(maps.Keys(kept))
 		}
 	}

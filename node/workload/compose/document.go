@@ -110,7 +110,8 @@ func textNode(text string) *yaml.Node {
 	return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: text, Style: only(special, yaml.DoubleQuotedStyle)}
 }
 
-// Diff returns the values that differ between the results of Export for two apps, sorted by key.
+// Diff returns the values that differ between the results of Export for two apps, sorted by key. The shared
+// secrets and configs whose content differs follow them.
 func Diff(from, to workload.App) []workload.Difference {
 	from = from.Clone()
 	to = to.Clone()
@@ -130,7 +131,25 @@ func Diff(from, to workload.App) []workload.Difference {
 		all["secrets"], all["configs"] = nil, nil // they only repeat the names in the services
 		return nodeOf(reflect.ValueOf(all), false)
 	}
-	return append([]workload.Difference{}, differences("", tree(from), tree(to))...)
+	values := append([]workload.Difference{}, differences("", tree(from), tree(to))...)
+	return append(values, replacedFiles(from, to)...)
+}
+
+// replacedFiles returns the shared secrets and configs that both apps use, but in different versions.
+func replacedFiles(from, to workload.App) (out []workload.Difference) {
+	for _, s := range to.Services {
+		for _, kind := range []workload.FileKind{workload.KindConfig, workload.KindSecret} {
+			for _, use := range s.Spec.Files(kind) {
+				ref := workload.FileRef(kind, use.Name)
+				replaced := from.FileVersions[ref] != to.FileVersions[ref] && len(from.Readers(kind, use.Name)) > 0
+				d := workload.Difference{Key: "services." + s.Name, Content: ref}
+				if replaced && !slices.Contains(out, d) {
+					out = append(out, d)
+				}
+			}
+		}
+	}
+	return out
 }
 
 // differences compares two nodes, either of which may be nil.

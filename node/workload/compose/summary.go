@@ -83,7 +83,8 @@ func alignContents(from, to workload.App) (changed []workload.Difference) {
 			uses := service.Spec.Files(kind)
 			for i, use := range uses {
 				if use.Fills == "" {
-					align(key, cmp.Or(use.Env, use.Target), nameInPlaceOf(use, old.Spec.Files(kind)), &uses[i].Name)
+					before := cmp.Or(nameInPlaceOf(use, old.Spec.Files(kind)), otherVersionOf(use, old.Spec.Files(kind)))
+					align(key, cmp.Or(use.Env, use.Target), before, &uses[i].Name)
 				}
 			}
 		}
@@ -103,6 +104,16 @@ func nameInPlaceOf(use workload.SecretUse, others []workload.SecretUse) string {
 		use.Name = other.Name
 		use.Version = other.Version
 		if use == other {
+			return other.Name
+		}
+	}
+	return ""
+}
+
+// otherVersionOf returns the name under which others have the same secret or config as use, or "".
+func otherVersionOf(use workload.SecretUse, others []workload.SecretUse) string {
+	for _, other := range others {
+		if versionSuffix.ReplaceAllString(other.Name, "") == versionSuffix.ReplaceAllString(use.Name, "") {
 			return other.Name
 		}
 	}

@@ -3,6 +3,7 @@ package life
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -176,12 +177,22 @@ func (a *app) rollBack() {
 	to := a.history[len(a.history)-2]
 	a.mayAlert.Store(true)
 	a.backedUp = a.backedUp && to.Copies == a.want.Copies
+	between := func(r workload.App) bool {
+		return to.number < r.Revision && r.Revision < a.history[len(a.history)-1].number && !r.Failed
+	}
+	if slices.ContainsFunc(read[[]workload.App](a.world, "apps/"+a.name+"/revisions"), between) {
+		to.secret = a.want.secret // the rollback undoes more than a replacement
+	}
 	r := a.run("app rollback %s %d", a.name, to.number)
 	if r.code == exitNotFound && a.detail().Revision-to.number >= workload.RevisionsKept {
 		return
 	}
 	r.expect(0)
+	replaces := a.want.secret != to.secret
 	a.want = to.version
+	if replaces {
+		a.check() // the next rollback must know this revision
+	}
 }
 
 // awaitSilence waits until the database refuses connections.
@@ -209,6 +220,7 @@ func (a *app) redeploy() {
 }
 
 func (a *app) changeSecret() {
+	a.check() // rollBack must know the revision that the replacement follows
 	a.setSecret("secret")
 	a.want.secret = a.secret
 	a.check()

@@ -101,6 +101,7 @@ func (a *Commands) AppChangeCommands() []kit.Command {
 		Project:  true,
 		Usage:    "roll back to an earlier revision",
 		Help: "Deploys a copy of REVISION, by default the previous one, as a new revision. " +
+			"A secret keeps its current value, unless its replacement is what the rollback undoes. " +
 			"A stopped app stays stopped. A script must name the app.",
 		Examples: []string{
 			"piccolo app rollback shop",

@@ -58,7 +58,7 @@ func rollbackDiff(c *ucli.Context, conn *client.HTTP, arg []string) (api.AppDiff
 		return api.AppDiff{}, err
 	}
 	st := answer.Value
-	q := api.AppDiffQuery{App: st.Name, From: st.Revision, To: cmp.Or(to, st.Previous)}
+	q := api.AppDiffQuery{App: st.Name, From: st.Revision, To: cmp.Or(to, st.Previous), Rollback: true}
 	if q.To == 0 {
 		return api.AppDiff{}, api.NotFoundf("app %s has no earlier healthy revision", st.Name)
 	}
@@ -73,6 +73,9 @@ func (a *Commands) diffPage(w io.Writer, d api.AppDiff) {
 	fmt.Fprintf(w, "App %s, revision %d to %d. Changed values: %d.\n",
 		display.Sanitize(d.App), d.From, d.To, len(changes))
 	a.diffLines(w, changes)
+	for _, note := range d.Notes {
+		fmt.Fprintln(w, display.Sanitize("Note: "+note))
+	}
 }
 
 // summaryOr returns the summary of a diff, or the diff itself if the master is too old to summarize it.
