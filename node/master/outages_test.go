@@ -120,6 +120,32 @@ func TestRestartLoopRaisesAnAlert(t *testing.T) {
 	expect("after ten quiet minutes", "")
 }
 
+func TestAlertsNameALackOfMemory(t *testing.T) {
+	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	i := workload.InstanceStatus{
+		ID: "a", App: "shop", Service: "web", Slot: "1", Node: "n-1", NodeName: "board1",
+		State: workload.StateRunning, ReasonCode: workload.ReasonOutOfMemory, Since: now.Add(-time.Hour),
+	}
+	var history restartHistory
+	var loops map[string]workload.Alert
+	for i.Restarts = 0; i.Restarts <= loopRestarts; i.Restarts++ {
+		history, loops, _ = history.observe([]workload.InstanceStatus{i}, nil, now)
+	}
+	i.State = workload.StateFailed
+	failed, _ := troubles(nil, nil, []workload.InstanceStatus{i}, nil, nil, now)
+	if len(failed) != 1 {
+		t.Fatalf("got %v, want one alert", failed)
+	}
+	for want, got := range map[string]workload.Alert{
+		"shop/web keeps restarting on board1: it runs out of memory":      loops["shop"],
+		"app shop is not healthy: web-1 is Failed: it runs out of memory": failed[0].Alert,
+	} {
+		if got.Message != want || got.Hint != i.MemoryHint() {
+			t.Errorf("got %q with the hint %q, want %q with a hint about memory", got.Message, got.Hint, want)
+		}
+	}
+}
+
 func TestAppDownResolvesOnlyWhenTheServiceIsReadyOrUnwanted(t *testing.T) {
 	active := map[string]workload.Alert{
 		"AppDown-iot":    {ID: "AppDown-iot"},

@@ -165,6 +165,12 @@ func troubles(
 			MessageMarks: s.DownMarks,
 			Hint:         showHint(i.App),
 		}
+		if i.ReasonCode == workload.ReasonOutOfMemory {
+			alert.Hint = i.MemoryHint()
+			if s.Down == "" {
+				alert.Message += ": it runs out of memory"
+			}
+		}
 		down[i.App] = condition{Alert: alert, delay: delay}
 	}
 	for _, i := range instances {
