@@ -232,12 +232,12 @@ export async function signIn(credential) {
 
 // signOut always ends the session in this browser. The sign-in page shows if the masters could not end it too.
 export async function signOut() {
-  const unconfirmed = {
-    detail: `this browser is signed out, but ${location.host} did not respond, so the session may not have ended there`,
-    hint: 'if the session may have been copied, change the password or remove the key',
-  };
+  const unconfirmed = (failure) => ({
+    detail: `this browser is signed out, but the session may not have ended: ${failure.detail}`,
+    hint: 'to end a copy of the session too, change the password or remove the key',
+  });
   const error = await call('DELETE', '/console/session', undefined, AbortSignal.timeout(3 * requestTimeout))
-    .catch((failure) => (failure.kind === 'disconnected' ? unconfirmed : failure));
+    .catch((failure) => (failure.detail.startsWith('the session') ? failure : unconfirmed(failure)));
   keepProof(null);
   endSession(error);
 }

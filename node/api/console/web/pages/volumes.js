@@ -33,7 +33,10 @@ function Backups({ rows, error, reload }) {
     const failed = results.find((r) => r.error);
     report(failed ? `Cannot back up ${failed.name}: ${failed.error}` : `Backed up ${b.name}.`, failed && 'bad');
   };
-  const mayRun = (b) => may('apps:write', b.app ?? everyApp) && !b.continuous;
+  // One request backs up the data to all of its targets, so only its first row has a button.
+  const sameData = (b) => rows.filter((other) => other.name === b.name);
+  const titleOf = (b) => `Back up ${b.name} to ${sameData(b).map((other) => other.target).join(', ')}`;
+  const mayRun = (b) => may('apps:write', b.app ?? everyApp) && !b.continuous && sameData(b)[0] === b;
   const columns = [
     { title: 'Data', cell: (b) => b.name },
     { title: 'Target', class: 'word', cell: (b) => b.target },
@@ -41,7 +44,7 @@ function Backups({ rows, error, reload }) {
     { title: 'Last', class: 'tight', cell: (b) => (b.last ? html`<${Time} value=${b.last} />` : 'never') },
     { title: 'Size', class: 'tight', cell: (b) => bytes(b.archive?.bytes ?? b.disk_bytes) },
     rows?.some(mayRun) && actionsColumn((b) => mayRun(b) && html`
-      <${ConfirmButton} label="Back up" name="Back up ${b.name} to ${b.target}" title="Back up ${b.name} now?" run=${run(b)}
+      <${ConfirmButton} label="Back up" name=${titleOf(b)} title="${titleOf(b)} now?" run=${run(b)}
         effect="Keep this page open until the backup ends. A service that is set to stop for its backups stops meanwhile." />`),
   ];
   return html`
