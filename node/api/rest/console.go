@@ -172,8 +172,9 @@ func (h *Handler) closeSession(c call, _ op.None) error {
 	}
 	if err := service.Hooks.SignOuts.End(c.Context(), s.User, s.ID, s.Until); err != nil {
 		node := service.Self.Status().Name
-		return api.Unavailablef("the session has ended only on %s so far: %s", node, api.Classify(err).Message).
-			WithHint("it ends everywhere when the cluster accepts changes again; "+
+		h.opts.Logger.Warn("cannot store a sign-out yet", "user", s.User, "error", err)
+		return api.Unavailablef("the session has ended only on %s so far: the cluster accepts no changes", node).
+			WithHint("it ends on all masters as soon as that is possible; "+
 				"if %s restarts before that, change the password or remove the key", node)
 	}
 	return noContent(c, nil)
