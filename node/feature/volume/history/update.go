@@ -246,7 +246,7 @@ func (s *Service) unpinOldest(ctx context.Context, r disk.Record, snapshots []up
 
 func (s *Service) warn(r disk.Record, err error, what string) {
 	s.h.Event(workload.Event{
-		Kind: "VolumeSnapshotFailed", App: r.App,
+		Kind: "VolumeSnapshotFailed", App: r.App, Severity: workload.SeverityWarning,
 		Message: fmt.Sprintf("app %s: volume %s: %s: %s", r.App, r.Volumes[0].Name, what, api.Classify(err).Message),
 	})
 }
