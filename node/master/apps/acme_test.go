@@ -63,14 +63,22 @@ func clusterCA(t *testing.T) *pki.CA {
 
 // pebble starts an ACME server that resolves all names at one DNS server.
 func pebble(t *testing.T, port int, resolver string) *httptest.Server {
+	server, _ := pebbleWithManagement(t, port, resolver)
+	return server
+}
+
+// pebbleWithManagement is like pebble, and also returns the server's management API.
+func pebbleWithManagement(t *testing.T, port int, resolver string) (server, management *httptest.Server) {
 	t.Setenv("PEBBLE_VA_NOSLEEP", "1")
 	t.Setenv("PEBBLE_WFE_NONCEREJECT", "0")
 	logger, store := log.New(io.Discard, "", 0), db.NewMemoryStore()
 	authority := ca.New(logger, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {}})
 	front := wfe.New(logger, store, va.New(logger, port, port, false, resolver, store), authority, []string{"pebble"}, false, false, 0, 0)
-	server := httptest.NewTLSServer(front.Handler())
+	server = httptest.NewTLSServer(front.Handler())
 	t.Cleanup(server.Close)
-	return server
+	management = httptest.NewServer(front.ManagementHandler())
+	t.Cleanup(management.Close)
+	return server, management
 }
 
 // Hosts get certificates of the directory that the cluster's configuration names, and prove by any board that

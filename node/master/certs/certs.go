@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/host/wake"
@@ -65,12 +66,21 @@ type Manager struct {
 	certificates *mirror.Table[workload.Certificate]
 	// order wakes Order.
 	order chan struct{}
+
+	mu sync.Mutex
+	// advice is keyed by hostname. Only Order changes it.
+	advice map[string]advice
 }
 
 // New returns a Manager. The caller must run its Mirror.
 func New(o Options) *Manager {
 	changed := func(string, *workload.Certificate, *workload.Certificate) { o.OnChange() }
-	return &Manager{o, mirror.New(o.Store, o.Logger, collection, noun, changed), make(chan struct{}, 1)}
+	return &Manager{
+		opts:         o,
+		certificates: mirror.New(o.Store, o.Logger, collection, noun, changed),
+		order:        make(chan struct{}, 1),
+		advice:       map[string]advice{},
+	}
 }
 
 // Mirror returns the mirror of the certificates.

@@ -41,6 +41,7 @@ func (m *Manager) Order(ctx context.Context, term store.Term) error {
 		config, _ := m.opts.Config()
 		secret, _ := m.opts.Secrets.Get(config.ACMEDNS.Secret)
 		settings := fmt.Sprint(config.ACMEDirectory, config.ACMEDNS, secret.Value.Version)
+		m.refreshAdvice(ctx, config.ACMEDirectory)
 		for _, host := range failed.due(m.Due(config.ACMEDirectory), settings, m.retries, time.Now()) {
 			restarts := m.retries(host)
 			err := m.request(ctx, term, host, config.ACMEDirectory, m.acmeDNS(config.ACMEDNS, secret.Value.Content))
@@ -130,7 +131,7 @@ func (m *Manager) Due(directory string) []string {
 	var out []string
 	for _, r := range m.certificates.All() {
 		if public(r.Key) && m.shown(r.Key) &&
-			(r.Value.Directory != directory || !m.opts.Now().Before(r.Value.RenewAt())) {
+			(r.Value.Directory != directory || !m.opts.Now().Before(m.renewAt(r.Key, r.Value))) {
 			out = append(out, r.Key)
 		}
 	}
@@ -199,6 +200,9 @@ func (m *Manager) request(ctx context.Context, term store.Term, host, directory 
 		next.Directory = directory
 		return next
 	})
+	if err == nil && saved == nil {
+		m.renewed(host, next)
+	}
 	return errors.Join(err, saved)
 }
 
