@@ -114,11 +114,11 @@ func (s *Service) getNetwork(_ context.Context, p auth.Principal, _ op.None) (Ne
 		ClusterNetwork: n,
 		serves:         serves,
 		nodes:          s.nodesBySlot(n),
-		instances:      map[string]workload.InstanceStatus{},
+		instances:      map[instanceKey]workload.InstanceStatus{},
 	}
 	for _, i := range s.Knowledge.Instances("") {
 		i.SetWhy(seeText(p, i.Why()))
-		view.instances[i.ID] = i
+		view.instances[instanceKey{node: i.Node, id: i.ID}] = i
 	}
 	for _, v := range n.Services {
 		out.Services = append(out.Services, view.service(v))
@@ -174,8 +174,11 @@ type networkView struct {
 	workload.ClusterNetwork
 	serves    func(workload.Endpoint) bool
 	nodes     map[int]topology.Node // by slot
-	instances map[string]workload.InstanceStatus
+	instances map[instanceKey]workload.InstanceStatus
 }
+
+// instanceKey identifies an instance. Its ID alone does not, because a lost instance and its replacement share it.
+type instanceKey struct{ node, id string }
 
 func (w networkView) apps(network int) []string {
 	out := []string{}
@@ -222,7 +225,7 @@ func (w networkView) service(v workload.NetworkService) NetworkService {
 
 // silent returns why an endpoint receives no traffic, or "" if it does.
 func (w networkView) silent(e workload.Endpoint) string {
-	i, known := w.instances[e.Instance]
+	i, known := w.instances[instanceKey{node: w.nodes[e.Slot].ID, id: e.Instance}]
 	switch {
 	case w.nodes[e.Slot].Lost():
 		return "node lost"

@@ -22,8 +22,11 @@ func (networked) Nodes() []topology.Node {
 
 func (networked) Instances(string) []workload.InstanceStatus {
 	return []workload.InstanceStatus{
-		{ID: "good", State: workload.StateHealthy}, {ID: "ended", State: workload.StateBackOff, Reason: "it ended with exit code 3"}, {ID: "deaf", State: workload.StateRunning},
-		{ID: "far", State: workload.StateLost},
+		{Node: "n-1", ID: "good", State: workload.StateHealthy},
+		{Node: "n-2", ID: "good", State: workload.StateLost}, // replaced by the one above
+		{Node: "n-1", ID: "ended", State: workload.StateBackOff, Reason: "it ended with exit code 3"},
+		{Node: "n-1", ID: "deaf", State: workload.StateRunning},
+		{Node: "n-2", ID: "far", State: workload.StateLost},
 	}
 }
 

@@ -61,7 +61,12 @@ func TestExecAvoidsOutgoingContainers(t *testing.T) {
 	for _, id := range []string{"removed", "stopping", "new"} {
 		list = append(list, workload.Container{Name: id, Labels: map[string]string{workload.LabelInstance: id}})
 	}
-	states := []workload.InstanceStatus{{ID: "stopping", State: workload.StateStopping}, {ID: "new", State: workload.StateRunning}}
+	list = append(list, workload.Container{Name: "moved", Node: "n-2", Labels: map[string]string{workload.LabelInstance: "new"}})
+	states := []workload.InstanceStatus{
+		{ID: "stopping", State: workload.StateStopping},
+		{ID: "new", State: workload.StateRunning},
+		{ID: "new", Node: "n-2", State: workload.StateStopping},
+	}
 	if got := containercmd.WithoutOutgoing(list, states); len(got) != 1 || got[0].Name != "new" || len(containercmd.WithoutOutgoing(list, nil)) != len(list) {
 		t.Errorf("got %v, and %v without states", got, containercmd.WithoutOutgoing(list, nil))
 	}

@@ -235,7 +235,8 @@ func (a *Commands) target(
 func WithoutOutgoing(found []workload.Container, states []workload.InstanceStatus) []workload.Container {
 	kept := slices.DeleteFunc(slices.Clone(found), func(c workload.Container) bool {
 		return !slices.ContainsFunc(states, func(i workload.InstanceStatus) bool {
-			return i.ID == c.Labels[workload.LabelInstance] && i.State.Runs() && i.State != workload.StateStopping
+			same := i.Node == c.Node && i.ID == c.Labels[workload.LabelInstance]
+			return same && i.State.Runs() && i.State != workload.StateStopping
 		})
 	})
 	if len(kept) == 0 {

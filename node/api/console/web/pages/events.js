@@ -26,7 +26,7 @@ const severities = {
 const severityOf = (e) => e.severity || (Object.keys(severities).find((s) => severities[s].test(`${e.kind} ${e.message}`)) ?? 'info');
 const isRoutine = (e) => e.severity === 'info' && ['Plan', 'Placed', 'Instance', 'Mode', 'Started'].includes(e.kind);
 
-const repeats = (a, b) => a.data?.instance && a.data.instance === b.data?.instance && a.data.state === b.data.state;
+const repeats = (a, b) => a.data?.instance && a.node === b.node && a.data.instance === b.data?.instance && a.data.state === b.data.state;
 
 // folded replaces each run of routine events, and the repetitions of an instance's failure, with a summary row.
 // The events follow that row if one of them is in `opened`.

@@ -4,8 +4,8 @@ import { html, link, Note, Page, Section, size, State, Table, useTick } from '..
 import { Loaded, UsedBy, useRecordsStyle } from './records.js';
 
 function Endpoints({ all }) {
-  const idle = useCluster().instances.filter(isIdle).map((i) => i.id);
-  const endpoints = all.filter((e) => !idle.includes(e.instance));
+  const idle = useCluster().instances.filter(isIdle);
+  const endpoints = all.filter((e) => !idle.some((i) => i.id === e.instance && i.node_name === e.node_name));
   const silent = endpoints.filter((e) => !e.answers), answering = endpoints.length - silent.length;
   return html`
     <${State} value=${endpoints.length ? `${answering} of ${endpoints.length}` : 'idle'} tone=${silent.length ? (answering ? 'warn' : 'bad') : answering ? 'ok' : 'idle'} />
