@@ -85,6 +85,11 @@ type Node struct {
 	LogLevel string `json:"log_level,omitempty"`
 	// Ports are the published ports that the node serves. Empty means all.
 	Ports PortList `json:"ports,omitempty"`
+	// PublicPorts limits Ports on the node's public addresses. A new node has Unlisted. It is empty, which means no
+	// limit, if the node joined before PublicPortsFormat.
+	PublicPorts PortList `json:"public_ports,omitempty"`
+	// PublicAddresses has one public address of the node for each IP version that has any. It is not persisted.
+	PublicAddresses []netip.Addr `json:"public_addresses,omitempty"`
 	// PlanRevision is the revision of the node's latest plan, and AppliedRevision is the revision that the node has
 	// confirmed. Neither is persisted.
 	PlanRevision    int64 `json:"plan_revision,omitempty"`
@@ -144,6 +149,7 @@ func (n Node) Clone() Node {
 	n.FormerNames = slices.Clone(n.FormerNames)
 	n.Labels = maps.Clone(n.Labels)
 	n.Degraded = slices.Clone(n.Degraded)
+	n.PublicAddresses = slices.Clone(n.PublicAddresses)
 	n.Reached = clone(n.Reached)
 	n.LastHeartbeat = clone(n.LastHeartbeat)
 	n.LostSince = clone(n.LostSince)

@@ -3,6 +3,8 @@ package topology
 import (
 	"strconv"
 	"strings"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // PortList lists the published ports that a node serves, for both TCP and UDP. It holds numbers and ranges such as
@@ -11,6 +13,13 @@ type PortList string
 
 // NoPorts is the PortList of a node that serves no published ports.
 const NoPorts PortList = "none"
+
+const (
+	// AllPorts is the list of a user who has chosen all ports.
+	AllPorts PortList = "1-65535"
+	// Unlisted is Node.PublicPorts until a user lists the node's ports. It includes none.
+	Unlisted PortList = "unlisted"
+)
 
 // maxPortList is the maximum length of a PortList in characters.
 const maxPortList = 500
@@ -45,6 +54,38 @@ func (l PortList) Has(port int) bool {
 
 // HasWeb reports whether the list includes ports 80 and 443. A node serves websites on both or on neither.
 func (l PortList) HasWeb() bool { return l.Has(80) && l.Has(443) }
+
+// With returns the ports of l and of the list other, sorted and with adjacent ones joined to ranges.
+func (l PortList) With(other PortList) PortList {
+	if l == "" || other == "" {
+		return ""
+	}
+	type span struct{ first, last int }
+	var spans []span
+	for item := range strings.SplitSeq(string(l+","+other), ",") {
+		if first, last, ok := portRange(item); ok {
+			spans = append(spans, span{first, last})
+		}
+	}
+	if len(spans) == 0 {
+		return NoPorts
+	}
+	lean.SortFunc(spans, func(a, b span) int { return a.first - b.first })
+	var items []string
+	for len(spans) > 0 {
+		joined := spans[0]
+		for len(spans) > 0 && spans[0].first <= joined.last+1 {
+			joined.last = max(joined.last, spans[0].last)
+			spans = spans[1:]
+		}
+		item := strconv.Itoa(joined.first)
+		if joined.last > joined.first {
+			item += "-" + strconv.Itoa(joined.last)
+		}
+		items = append(items, item)
+	}
+	return PortList(strings.Join(items, ","))
+}
 
 func portRange(text string) (first, last int, ok bool) {
 	from, to, isRange := strings.Cut(text, "-")

@@ -25,10 +25,10 @@ type Endpoint struct {
 
 // endpoints returns an app's endpoints in the order of its instances.
 func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatus) []Endpoint {
-	addresses := map[string]string{}
+	nodes := map[string]topology.Node{}
 	chosen := map[string][]workload.Port{}
 	for _, n := range s.Knowledge.Nodes() {
-		addresses[n.ID] = n.IP
+		nodes[n.ID] = n
 	}
 	for _, c := range s.Knowledge.Containers("") {
 		chosen[c.Node+"/"+c.Name] = c.Ports
@@ -37,14 +37,15 @@ func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatu
 	shared := s.sharedAddresses()
 	for _, i := range instances {
 		at := slices.IndexFunc(app.Services, func(s workload.Service) bool { return s.Name == i.Service })
-		if at < 0 || !i.State.Runs() || addresses[i.Node] == "" || surplus(app.Services[at], i.Slot) {
+		if at < 0 || !i.State.Runs() || nodes[i.Node].IP == "" || surplus(app.Services[at], i.Slot) {
 			continue
 		}
 		cluster := addressFor(shared, app.Name+"/"+i.Service)
 		for _, p := range app.Services[at].Spec.Ports {
+			bypass := bypassed(app, i.Service, p)
 			if app.Services[at].Spec.Everywhere(p) { // served by every node
-				host, hint := s.offering(func(l topology.PortList) bool { return l.Has(p.HostPort) })
-				e := Endpoint{Service: i.Service, URL: address(p, host), Hint: hint}
+				host, closed := s.offering(p.HostPort)
+				e := Endpoint{Service: i.Service, URL: address(p, host), Hint: joinHints(bypass, closed)}
 				if cluster.Address.IsValid() {
 					e.URL = address(p, cluster.Address.String())
 				}
@@ -60,40 +61,102 @@ func (s *Service) endpoints(app workload.App, instances []workload.InstanceStatu
 			}
 			host := p.HostIP
 			if ip := net.ParseIP(host); ip == nil || ip.IsUnspecified() {
-				host = addresses[i.Node]
+				host = nodes[i.Node].IP
 				follows := cluster.Follows == app.Name+"/"+i.Service || (cluster.Follows == "" && p.HostPort == 53)
 				if follows && cluster.Holder == i.NodeName && cluster.Address.IsValid() {
 					host = cluster.Address.String()
 				}
 			}
-			if p.HostPort != 0 {
-				out = append(out, Endpoint{Service: i.Service, NodeName: i.NodeName, URL: address(p, host)})
+			if p.HostPort == 0 {
+				continue
 			}
+			e := Endpoint{Service: i.Service, NodeName: i.NodeName, URL: address(p, host), Hint: bypass}
+			if p.MayBePublic() {
+				e.Hint = joinHints(bypass, closedPublicly([]topology.Node{nodes[i.Node]}, p.HostPort))
+			}
+			out = append(out, e)
 		}
 	}
 	return out
 }
 
-// offering returns the address of a node whose port list satisfies open, preferring this node, and a hint that names
-// the nodes where the port is closed.
-func (s *Service) offering(open func(topology.PortList) bool) (host, hint string) {
+// bypassed returns a hint if a published port of a service leads to a restricted website without passing the proxy
+// that enforces the restriction. Any TCP port may, because a server can offer the same pages on several.
+func bypassed(app workload.App, service string, p workload.PublishedPort) string {
+	if cmp.Or(p.Protocol, "tcp") != "tcp" {
+		return ""
+	}
+	var hints []string
+	for _, v := range app.Services {
+		behindPort := v.Name == service || v.Spec.SharesNetwork() == service
+		if !behindPort || v.Web == nil || !v.Web.Restricted() {
+			continue
+		}
+		var restrictions []string
+		if v.Web.Access.BasicAuth != "" {
+			restrictions = append(restrictions, "password")
+		}
+		if v.Web.Access.AllowFrom != "" {
+			restrictions = append(restrictions, "allow_from")
+		}
+		website := v.Web.Host + v.Web.Path
+		hints = append(hints, "this port bypasses the "+strings.Join(restrictions, " and ")+" of "+website)
+	}
+	return joinHints(hints...)
+}
+
+// joinHints joins the hints that are not empty.
+func joinHints(hints ...string) string {
+	return strings.Join(slices.DeleteFunc(hints, func(hint string) bool { return hint == "" }), "; ")
+}
+
+// offering returns the address of a node that serves the ports there, preferring this node, and a hint that names the
+// nodes where one of them is closed.
+func (s *Service) offering(ports ...int) (host, hint string) {
 	self := s.Self.Status().ID
+	nodes := s.Knowledge.Nodes()
 	own := ""
-	var closed []string
-	for _, n := range s.Knowledge.Nodes() {
+	for _, n := range nodes {
 		if n.ID == self {
 			own = n.IP
 		}
-		if !open(n.Ports) {
-			closed = append(closed, n.Name)
-		} else if host == "" || n.ID == self {
+		closed := func(port int) bool {
+			return !n.Ports.Has(port) || n.PublicIP().IsValid() && !n.ServesPublicly(port)
+		}
+		if !slices.ContainsFunc(ports, closed) && (host == "" || n.ID == self) {
 			host = n.IP
 		}
 	}
-	if len(closed) > 0 {
-		hint = "closed on " + strings.Join(closed, ", ") + " by `piccolo node set --ports`"
+	return cmp.Or(host, own), joinHints(closedByList(nodes, ports...), closedPublicly(nodes, ports...))
+}
+
+// closedByList returns a hint that names the nodes whose Ports lack one of the ports.
+func closedByList(nodes []topology.Node, ports ...int) string {
+	var closed []string
+	for _, n := range nodes {
+		if slices.ContainsFunc(ports, func(port int) bool { return !n.Ports.Has(port) }) {
+			closed = append(closed, n.Name)
+		}
 	}
-	return cmp.Or(host, own), hint
+	if len(closed) == 0 {
+		return ""
+	}
+	return "closed on " + strings.Join(closed, ", ") + " by `piccolo node set --ports`"
+}
+
+// websiteClosed returns a hint that says where a host name is not served.
+func (s *Service) websiteClosed(host string) string {
+	if !workload.PrivateHost(host) {
+		_, hint := s.offering(80, 443)
+		return hint
+	}
+	nodes := s.Knowledge.Nodes()
+	hint := closedByList(nodes, 80, 443)
+	hides := func(n topology.Node) bool { return n.PublicIP().IsValid() && n.Format >= topology.PublicPortsFormat }
+	if slices.ContainsFunc(nodes, hides) {
+		return joinHints(hint, "this private name is not served on public addresses")
+	}
+	return hint
 }
 
 // sharedAddresses returns the cluster addresses.
@@ -170,9 +233,7 @@ func (s *Service) hosts(app workload.App, instances []workload.InstanceStatus) [
 				e.Hint = "this name does not resolve until the cluster has an address: run `piccolo address add`"
 			}
 		}
-		if _, closed := s.offering(topology.PortList.HasWeb); closed != "" {
-			e.Hint = strings.TrimPrefix(e.Hint+"; "+closed, "; ")
-		}
+		e.Hint = joinHints(e.Hint, s.websiteClosed(v.Web.Host))
 		for _, a := range s.Knowledge.Alerts() {
 			if a.Kind == workload.AlertHosts {
 				e.Silent = append(e.Silent, a.NodeName)

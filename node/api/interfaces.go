@@ -314,6 +314,9 @@ type NodePatch struct {
 	LogLevel *string `json:"log_level,omitzero"`
 	// Ports lists the published ports that the node serves. An empty string or null means all ports.
 	Ports *topology.PortList `json:"ports,omitzero"`
+	// PublicPorts lists the published ports that the node serves on its public addresses. A list that begins with "+"
+	// adds its ports.
+	PublicPorts *topology.PortList `json:"public_ports,omitzero"`
 	// Role promotes a sub or demotes a master.
 	Role *topology.Role `json:"role,omitzero"`
 	// Status requests a state change: Maintenance, Ready (resume) or Initializing (approve a pending node).

@@ -114,7 +114,8 @@ func (s *Service) setRole(ctx context.Context, n topology.Node, patch NodePatch)
 
 // edits reports whether the patch sets a field that edit applies.
 func (patch NodePatch) edits() bool {
-	return patch.Name != nil || patch.Labels != nil || patch.LogLevel != nil || patch.Ports != nil
+	setsPorts := patch.Ports != nil || patch.PublicPorts != nil
+	return patch.Name != nil || patch.Labels != nil || patch.LogLevel != nil || setsPorts
 }
 
 // edit applies name, labels, log level and ports to n.
@@ -145,11 +146,15 @@ func (patch NodePatch) edit(n *topology.Node) error {
 		}
 		n.LogLevel = *patch.LogLevel
 	}
-	if patch.Ports != nil {
-		if err := patch.Ports.Validate(); err != nil {
+	if patch.PublicPorts != nil { // first, or Ports would open the public addresses before "+" adds to them
+		if err := n.SetPublicPorts(*patch.PublicPorts); err != nil {
 			return Invalidf("change node %s: %w", n.Name, err)
 		}
-		n.Ports = *patch.Ports
+	}
+	if patch.Ports != nil {
+		if err := n.SetPorts(*patch.Ports); err != nil {
+			return Invalidf("change node %s: %w", n.Name, err)
+		}
 	}
 	return nil
 }

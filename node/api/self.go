@@ -56,6 +56,7 @@ func (s *Service) getStatus(ctx context.Context, p auth.Principal, _ op.None) (S
 		facts.apps = visible(p, s.AppStatus.Apps(), seeApp)
 		st.Down = workload.Outages(facts.apps...)
 		st.Unsaved = s.unsaved(facts.apps, instances)
+		facts.general = append(facts.general, s.exposure(nodes, facts)...)
 		if s.Hooks.ClosedPorts != nil && st.AsOf == nil {
 			facts.ports = s.Hooks.ClosedPorts(ctx, p)
 		}

@@ -280,6 +280,9 @@ func (f *fakeServer) patch(w http.ResponseWriter, r *http.Request, n topology.No
 	if p.Ports != nil {
 		n.Ports = *p.Ports
 	}
+	if p.PublicPorts != nil {
+		n.Format, n.PublicPorts = topology.Format, *p.PublicPorts
+	}
 	for k, v := range p.Labels {
 		if n.Labels == nil {
 			n.Labels = map[string]string{}

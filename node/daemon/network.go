@@ -111,8 +111,28 @@ func (d *daemon) onLinkChange() {
 	if d.addresses != nil {
 		d.addresses.Check()
 		d.network.Refresh()
+		d.reportPublicAddresses()
 		d.addressesChanged()
 	}
+}
+
+// reportPublicAddresses lets the masters say where ports are open or closed. Closing them does not depend on it.
+func (d *daemon) reportPublicAddresses() {
+	places, err := netmon.Places()
+	if err != nil {
+		d.opts.Logger.Warn("cannot list the node's addresses", "error", err)
+		return
+	}
+	var all []netip.Addr
+	for _, p := range places {
+		all = append(all, p.Addr)
+	}
+	d.features.Report(workload.PublicAddressesReport, workload.FirstPublic(all))
+}
+
+// portTaken reports whether another program on this node is using a published port.
+func (d *daemon) portTaken(p workload.PublishedPort) bool {
+	return d.network != nil && d.network.PortTaken(p)
 }
 
 // LANs returns the subnets to which this node has a working link.

@@ -74,6 +74,9 @@ func (d *daemon) announceHosts(ctx context.Context) error {
 
 // webListens raises an alert while the reverse proxy cannot listen.
 func (d *daemon) webListens(err error) {
+	if d.network != nil {
+		d.network.SetWebListens(err == nil)
+	}
 	switch {
 	case err == nil:
 		d.agent.Warn(workload.AlertHosts, "", "")

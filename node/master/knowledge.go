@@ -44,6 +44,8 @@ func (m *Master) withLive(n topology.Node) topology.Node {
 	n = n.Clone()
 	n.Link = string(m.opts.Prober.Profile(n.ID))
 	n.Degraded = m.monitor.BadLinks(n.ID)
+	report, _ := m.reports.Get(n.ID)
+	n.PublicAddresses = report.Value.PublicAddresses(n)
 	if r, ok := m.plans.Get(n.ID); ok {
 		n.PlanRevision = r.Revision
 	}

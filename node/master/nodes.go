@@ -88,6 +88,13 @@ func (m *Master) EditNode(ctx context.Context, id string, edit func(*topology.No
 		n.Labels = after.Labels
 		n.LogLevel = after.LogLevel
 		n.Ports = after.Ports
+		n.PublicPorts = after.PublicPorts
+		newLimit := n.PublicPorts != before.PublicPorts && n.PublicPorts != topology.AllPorts
+		if newLimit && before.PublicLimit() == "" {
+			if err := m.understandPublicPorts(*n); err != nil {
+				return err
+			}
+		}
 		if n.Ports != before.Ports {
 			if err := m.mayOffer(*n); err != nil {
 				return err
@@ -112,6 +119,15 @@ func (m *Master) mayOffer(n topology.Node) error {
 		}
 	}
 	return topology.Understood(m.nodes.Masters(), 2, "node port lists")
+}
+
+// understandPublicPorts returns an error if a node would ignore its PublicPorts, or a master would drop them.
+func (m *Master) understandPublicPorts(n topology.Node) error {
+	affected := m.nodes.Masters()
+	if !slices.ContainsFunc(affected, func(master topology.Node) bool { return master.ID == n.ID }) {
+		affected = append(affected, topology.Node{Name: n.Name, Format: n.Format})
+	}
+	return topology.Understood(affected, topology.PublicPortsFormat, "a list of public ports")
 }
 
 // formerNames is the format that introduced Node.FormerNames.

@@ -192,6 +192,7 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 		APIPort:    r.APIPort,
 		MachineID:  r.MachineID,
 	}
+	m.closePublicPorts(&n)
 	if n.Role == topology.RoleMaster && c.Value.Config.Approval != topology.ApprovalManual {
 		n.Seat = topology.SeatJoining
 	}
@@ -206,6 +207,16 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 	}
 	create := []store.Op{m.revoked.OpCheck(n.ID, 0), m.nodes.Collection.OpCreate(n.ID, n)}
 	return n, m.nodes.Commit(ctx, append(create, writes...)...)
+}
+
+// closePublicPorts keeps a new node from publishing ports on a public address. If the node or a master is too old for
+// that, a node that advertises such an address publishes no ports at all.
+func (m *Master) closePublicPorts(n *topology.Node) {
+	if n.PublicIP().IsValid() && m.understandPublicPorts(*n) != nil {
+		n.Ports = topology.NoPorts
+		return
+	}
+	n.PublicPorts = topology.Unlisted
 }
 
 // nameTaken returns the error for a name that n uses. If n is lost, the joining board may be n with a new SD card.

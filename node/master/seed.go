@@ -130,7 +130,7 @@ func revive(ctx context.Context, st *store.Member, r Revival) (Revived, error) {
 			return out, err
 		}
 	}
-	ops := []store.Op{nodes.OpCreate(own.ID, own)}
+	var ops []store.Op
 	for _, old := range all {
 		more, err := out.classify(ctx, st, nodes, old, r)
 		if err != nil {
@@ -138,7 +138,9 @@ func revive(ctx context.Context, st *store.Member, r Revival) (Revived, error) {
 		}
 		ops = append(ops, more...)
 	}
-	_, err = st.Commit(ctx, ops...)
+	own.PublicPorts = topology.Unlisted
+	own.InheritPorts(out.Replaced)
+	_, err = st.Commit(ctx, append(ops, nodes.OpCreate(own.ID, own))...)
 	byName := func(a, b topology.Node) int { return strings.Compare(a.Name, b.Name) }
 	lean.SortFunc(out.Masters, byName)
 	lean.SortFunc(out.Subs, byName)

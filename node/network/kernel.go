@@ -66,6 +66,24 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 	if s.Network.Slot == 0 {
 		return k.remove(ctx)
 	}
+	if err := k.link(ctx, s); err != nil {
+		if s.Network.Public.Ports == "" {
+			return err
+		}
+		// Podman publishes its ports without the tunnel, so the rules that close them must not wait for it.
+		return errors.Join(err, k.load(ctx, k.withLAN(k.publish(s))))
+	}
+	namesErr := k.names.set(ctx, s) // the rest works without DNS
+	s = k.withLAN(k.publish(s))
+	if err := k.load(ctx, s); err != nil {
+		return err
+	}
+	k.partial = false
+	return errors.Join(namesErr, k.conns.update(s, time.Now(), forget), resolveNeighbors(k.started(s)))
+}
+
+// link configures the tunnel and its routes.
+func (k *kernel) link(ctx context.Context, s rules.State) error {
 	changed, err := k.connect(ctx, s)
 	if err != nil {
 		return err
@@ -79,17 +97,21 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 	if changed {
 		handshake(s)
 	}
-	namesErr := k.names.set(ctx, s) // the rest works without DNS
-	s = k.withLAN(k.publish(s))
-	if table := s.Table(); table != k.table {
-		if err := nft(ctx, table); err != nil {
-			return err
-		}
-		k.table = table
-		k.conns.checked = time.Time{}
+	return nil
+}
+
+// load loads the table of s, unless the kernel already has it.
+func (k *kernel) load(ctx context.Context, s rules.State) error {
+	table := s.Table()
+	if table == k.table {
+		return nil
 	}
-	k.partial = false
-	return errors.Join(namesErr, k.conns.update(s, time.Now(), forget), resolveNeighbors(k.started(s)))
+	if err := nft(ctx, table); err != nil {
+		return err
+	}
+	k.table = table
+	k.conns.checked = time.Time{}
+	return nil
 }
 
 // started returns the addresses of this node's endpoints that have started since the last call.

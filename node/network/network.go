@@ -54,6 +54,8 @@ type Options struct {
 type Network struct {
 	opts Options
 	wake chan struct{}
+	// ports relays the published ports on localhost and IPv6.
+	ports *ports.Ports
 	// inspections carries functions for Run to call between updates.
 	inspections chan func(*kernel)
 
@@ -66,6 +68,10 @@ type Network struct {
 	reload  bool // another program has changed the firewall
 	renew   bool // other nodes may have lost their tunnels to this node
 
+	// bridgePorts includes the ports of containers that were still running when they left the plan.
+	bridgePorts []rules.BridgePort
+	webListens  bool
+
 	// reset maps the IDs of the nodes whose sessions must be reset to whether they are silent.
 	reset map[string]bool
 }
@@ -75,6 +81,7 @@ func New(o Options) *Network {
 	return &Network{
 		opts:        o,
 		wake:        make(chan struct{}, 1),
+		ports:       ports.New(o.Logger),
 		inspections: make(chan func(*kernel)),
 		reset:       map[string]bool{},
 	}
@@ -97,6 +104,7 @@ func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.In
 		n.plan = workload.ClusterNetwork{}
 		n.local = nil
 		n.hostUDP = nil
+		n.setBridgePorts(instances)
 		if plan == nil {
 			return
 		}
@@ -138,6 +146,28 @@ func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.In
 		}
 		n.leaving = slices.DeleteFunc(containers, n.superseded)
 	})
+}
+
+// setBridgePorts updates bridgePorts for a new plan. The caller holds mu.
+func (n *Network) setBridgePorts(instances []workload.Instance) {
+	var next []rules.BridgePort
+	for _, i := range instances {
+		next = append(next, rules.BridgePorts(i)...)
+	}
+	for _, p := range n.bridgePorts {
+		if !slices.Contains(next, p) && n.opts.Endpoints.RunsHere(p.Instance) {
+			next = append(next, p)
+		}
+	}
+	n.bridgePorts = next
+}
+
+// SetWebListens records whether the web proxy has ports 80 and 443.
+func (n *Network) SetWebListens(listens bool) { n.change(func() { n.webListens = listens }) }
+
+// PortTaken reports whether another program on this node is using a published port.
+func (n *Network) PortTaken(p workload.PublishedPort) bool {
+	return n.ports.Taken(ports.Port{Protocol: p.Protocol, Number: p.HostPort})
 }
 
 // superseded reports whether the plan has a container with one of the addresses of old. The caller holds mu.
@@ -243,6 +273,7 @@ func (n *Network) state() rules.State {
 	}
 	s := rules.State{
 		Network: n.plan, Local: n.containers(),
+		BridgePorts: n.bridgePorts, WebListens: n.webListens,
 		Serves: func(e workload.Endpoint) bool { return answers[e] == endpoints.Ready },
 		Runs: func(e workload.Endpoint) bool {
 			node, known := nodes[e.Slot]
@@ -272,7 +303,7 @@ func (n *Network) state() rules.State {
 // Run keeps the kernel in the desired state until ctx is canceled. It leaves that state in place, so that traffic keeps
 // flowing while the daemon is stopped.
 func (n *Network) Run(ctx context.Context) error {
-	k := &kernel{opts: n.opts, names: newResolver(n.opts.Logger), ports: ports.New(n.opts.Logger)}
+	k := &kernel{opts: n.opts, names: newResolver(n.opts.Logger), ports: n.ports}
 	defer k.close()
 	wait := backoff.NewExponentialBackOff()
 	wait.MaxInterval = time.Minute

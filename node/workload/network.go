@@ -17,7 +17,7 @@ import (
 const AlertPorts = "PortTaken"
 
 // ClusterNetwork describes the cluster network, on which each service has a stable address. All nodes receive the same
-// description except for Slot.
+// description except for Slot and Public.
 type ClusterNetwork struct {
 	Range topology.NetworkRange `json:"range"`
 	// Slot is the slot of the receiving node.
@@ -27,6 +27,8 @@ type ClusterNetwork struct {
 	Services []NetworkService `json:"services,omitempty"`
 	// Addresses lists the shared LAN addresses of the cluster.
 	Addresses []SharedAddress `json:"addresses,omitempty"`
+	// Public limits the published ports and websites on the receiving node's public addresses.
+	Public PublicAccess `json:"public,omitzero"`
 }
 
 // SharedAddress is a LAN address that fails over between nodes.

@@ -100,7 +100,8 @@ func (o *leaderTerm) network(
 	running = addressing.WithDeparting(running, stopped, plans)
 	networks, services := addressing.Keys(append(apps, running...))
 	have, known := m.numbers.Get(numbersKey)
-	if len(services) == 0 && !m.Addresses.Any() && len(have.Value.Slots) == 0 && !m.connect.Load() {
+	needed := len(services) > 0 || m.Addresses.Any() || len(have.Value.Slots) > 0 || m.connect.Load()
+	if !needed && !m.closesPorts(situation.Boards, plans) {
 		return nil, o.reserveRange(ctx, have)
 	}
 	nodes := m.networkNodes(have.Value)
@@ -142,6 +143,15 @@ func (o *leaderTerm) network(
 	out.Addresses = m.Addresses.Shared(next.Slots, plans)
 	addresses.RouteDNS(&out, running)
 	return &out, nil
+}
+
+// closesPorts reports whether a node must close published ports on its public addresses. The cluster network's rules
+// do that, so it is needed even if no service is attached to it.
+func (m *Manager) closesPorts(boards []placement.Board, plans map[string][]workload.Instance) bool {
+	publishes := func(i workload.Instance) bool { return len(i.Spec.Ports) > 0 }
+	return m.opts.Network && slices.ContainsFunc(boards, func(b placement.Board) bool {
+		return b.Node.PublicLimit() != "" && slices.ContainsFunc(plans[b.Node.ID], publishes)
+	})
 }
 
 // overflowUnderstood returns an error naming the nodes that are too old for addresses beyond the network's range.

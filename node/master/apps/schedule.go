@@ -264,6 +264,9 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 		want := workload.PlanFor(config, b.Node)
 		want.Instances = decided.Plans[b.Node.ID]
 		want.Network = network.Of(b.Node.ID).Offering(b.Node.Ports).ForFormat(b.Node.Format)
+		if want.Network != nil {
+			want.Network.Public = workload.PublicAccessOf(b.Node)
+		}
 		if m.opts.Upgrade != nil {
 			want.Upgrade = m.opts.Upgrade(b.Node)
 		}

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"sync"
 	"syscall"
 
 	"github.com/inetaf/tcpproxy"
@@ -26,9 +27,10 @@ type Port struct {
 
 func (p Port) String() string { return fmt.Sprintf("%d/%s", p.Number, p.Protocol) }
 
-// Ports proxies a set of published ports. It is not safe for concurrent use.
+// Ports proxies a set of published ports. It is safe for concurrent use.
 type Ports struct {
 	logger *slog.Logger
+	mu     sync.Mutex // guards open
 	open   map[Port]relay
 	// connections is a semaphore for the relayed TCP connections.
 	connections chan struct{}
@@ -54,6 +56,8 @@ func New(logger *slog.Logger) *Ports {
 // Set serves exactly the given ports, forwarding each to its target. It returns the ports that other programs are
 // using.
 func (p *Ports) Set(want map[Port]netip.AddrPort) (taken map[Port]bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	for port, r := range p.open {
 		if want[port] != r.to {
 			r.close()
@@ -78,8 +82,39 @@ func (p *Ports) Set(want map[Port]netip.AddrPort) (taken map[Port]bool) {
 	return taken
 }
 
+// Taken reports whether another program is using a port, whether or not Set has been asked to serve it.
+func (p *Ports) Taken(port Port) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if _, open := p.open[port]; open || port.Protocol != "tcp" && port.Protocol != "udp" {
+		return false
+	}
+	inUse := func(family, host string) bool { return errors.Is(p.probe(port, family, host), unix.EADDRINUSE) }
+	return inUse("4", "0.0.0.0") || inUse("6", "::")
+}
+
+// probe binds a port and releases it.
+func (p *Ports) probe(port Port, family, host string) error {
+	syscall.ForkLock.RLock() // a child process would keep the probe's port in use until exec
+	defer syscall.ForkLock.RUnlock()
+	end, err := p.listen(port, family, host, netip.AddrPort{})
+	if err == nil {
+		end()
+	}
+	return err
+}
+
+func (p *Ports) listen(port Port, family, host string, to netip.AddrPort) (end func(), err error) {
+	if port.Protocol == "udp" {
+		return p.clients.listen(family, host, port.Number, to)
+	}
+	return p.listenTCP(family, host, port.Number, to)
+}
+
 // Close stops serving all ports.
 func (p *Ports) Close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	for _, r := range p.open {
 		r.close()
 	}
@@ -94,22 +129,12 @@ func (p *Ports) serve(port Port, to netip.AddrPort) (closeAll func(), err error)
 			f()
 		}
 	}
-	listen := p.listenTCP
-	if port.Protocol == "udp" {
-		listen = p.clients.listen
-	}
 	// Binding the wildcard address detects a program that uses the port on only one address.
-	syscall.ForkLock.RLock() // a child process would keep the probe's port in use until exec
-	closeProbe, err := listen("4", "0.0.0.0", port.Number, to)
-	if err == nil {
-		closeProbe()
-	}
-	syscall.ForkLock.RUnlock()
-	if err != nil {
+	if err := p.probe(port, "4", "0.0.0.0"); err != nil {
 		return nil, err
 	}
 	for _, at := range []struct{ family, host string }{{"4", "127.0.0.1"}, {"6", "::"}} {
-		end, err := listen(at.family, at.host, port.Number, to)
+		end, err := p.listen(port, at.family, at.host, to)
 		if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EADDRNOTAVAIL) { // no IPv6 on this node
 			continue
 		}

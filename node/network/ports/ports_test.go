@@ -261,3 +261,21 @@ func TestSetWhileProcessesStart(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyPortsOfOtherProgramsAreTaken(t *testing.T) {
+	p := New(slog.New(slog.DiscardHandler))
+	defer p.Close()
+	other, err := net.Listen("tcp4", "127.0.0.1:0")
+	runtest.OK(t, err)
+	port := Port{Protocol: "tcp", Number: other.Addr().(*net.TCPAddr).Port}
+	if !p.Taken(port) {
+		t.Errorf("port %s of another program is not taken", port)
+	}
+	other.Close()
+	runtest.Until(t, "the port is free", func() bool { return !p.Taken(port) })
+	want := map[Port]netip.AddrPort{port: service(t)}
+	runtest.Until(t, "the port is served", func() bool { return len(p.Set(want)) == 0 })
+	if p.Taken(port) {
+		t.Errorf("own port %s is taken", port)
+	}
+}

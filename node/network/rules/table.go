@@ -41,6 +41,10 @@ type State struct {
 	Away, Unreachable, Lost []int
 	// HostUDP lists the UDP ports that Podman publishes for this node's running instances.
 	HostUDP []HostPort
+	// BridgePorts lists the ports that Podman publishes on networks other than the cluster's.
+	BridgePorts []BridgePort
+	// WebListens reports whether ports 80 and 443 belong to the daemon, and not to another program.
+	WebListens bool
 	// LAN holds the slots of the other nodes by their own addresses. It is needed only if ChecksClients is true.
 	LAN map[netip.Addr]int
 }
@@ -69,6 +73,7 @@ func (s State) Table() string {
 	s.translation(w)
 	s.source(w)
 	s.filter(w)
+	s.public(w)
 	w("}")
 	return b.String()
 }

@@ -34,10 +34,10 @@ func TestAccessRulesAreEnforced(t *testing.T) {
 	use := func(version string) (missing bool) {
 		to := at(service.Listener)
 		s.Set(map[string]Route{
-			"shop":       {To: to},
-			"shop/admin": {To: to, Web: workload.Web{Path: "/admin", Access: workload.WebAccess{BasicAuth: "users", Version: version}}},
-			"lan":        {To: to, Web: workload.Web{TrustedProxies: "10.0.0.1", Access: workload.WebAccess{AllowFrom: "10.0.0.0/24,fd00::/8"}}},
-			"both":       {To: to, Web: workload.Web{Access: workload.WebAccess{AllowFrom: "10.0.0.2", BasicAuth: "users", Version: version}}},
+			"shop.test":       {To: to},
+			"shop.test/admin": {To: to, Web: workload.Web{Path: "/admin", Access: workload.WebAccess{BasicAuth: "users", Version: version}}},
+			"lan.test":        {To: to, Web: workload.Web{TrustedProxies: "10.0.0.1", Access: workload.WebAccess{AllowFrom: "10.0.0.0/24,fd00::/8"}}},
+			"both.test":       {To: to, Web: workload.Web{Access: workload.WebAccess{AllowFrom: "10.0.0.2", BasicAuth: "users", Version: version}}},
 		})
 		return s.loadUsers(t.Context())
 	}
@@ -57,19 +57,19 @@ func TestAccessRulesAreEnforced(t *testing.T) {
 			t.Errorf("got status %d, want %d", got, status)
 		}
 	}
-	const admin, proxy, inside, outside = "https://shop/admin/users", "10.0.0.1", "10.0.0.2", "192.0.2.1"
+	const admin, proxy, inside, outside = "https://shop.test/admin/users", "10.0.0.1", "10.0.0.2", "192.0.2.1"
 	use("1")
-	want(200, get("http://lan/", inside, ""))
-	want(200, get("http://lan/", "[::ffff:10.0.0.2]", ""))
-	want(200, get("http://lan/", "[fd00::1]", ""))
-	want(200, get("http://lan/", proxy, inside))
-	want(403, get("http://lan/", outside, inside))
-	want(403, get("http://lan/", proxy, inside+", "+outside))
-	want(403, get("http://lan/", proxy, "unknown"))
-	want(403, get("https://both/", outside, "", "ann", "pla:in"))
-	want(401, get("https://both/", inside, ""))
-	want(200, get("http://shop/", outside, ""))
-	want(307, get("http://shop/admin", inside, ""))
+	want(200, get("http://lan.test/", inside, ""))
+	want(200, get("http://lan.test/", "[::ffff:10.0.0.2]", ""))
+	want(200, get("http://lan.test/", "[fd00::1]", ""))
+	want(200, get("http://lan.test/", proxy, inside))
+	want(403, get("http://lan.test/", outside, inside))
+	want(403, get("http://lan.test/", proxy, inside+", "+outside))
+	want(403, get("http://lan.test/", proxy, "unknown"))
+	want(403, get("https://both.test/", outside, "", "ann", "pla:in"))
+	want(401, get("https://both.test/", inside, ""))
+	want(200, get("http://shop.test/", outside, ""))
+	want(307, get("http://shop.test/admin", inside, ""))
 	for _, login := range [][]string{nil, {"", ""}, {"ann", ""}, {"ann", "hashed"}, {"bob", string(hash)}, {"eve", "pla:in"}} {
 		want(401, get(admin, inside, "", login...))
 	}

@@ -19,6 +19,8 @@ type Route struct {
 	Web workload.Web
 	// From is the source address that the instances see. If it is zero, the kernel chooses one.
 	From netip.Addr
+	// Public limits the route on public addresses.
+	Public workload.PublicAccess
 }
 
 // Instance is an endpoint of a website's service.
@@ -39,7 +41,7 @@ func (s *Server) Update(state func() rules.State) {
 		if v.Web == nil || n.Slot == 0 {
 			continue
 		}
-		route := Route{Web: *v.Web, From: n.Range.Node(n.Slot)}
+		route := Route{Web: *v.Web, From: n.Range.Node(n.Slot), Public: n.Public}
 		for _, e := range now.Endpoints(v) {
 			address := netip.AddrPortFrom(n.Address(e, v.Networks[0].Number), uint16(v.Web.Target()))
 			route.To = append(route.To, Instance{Address: address, Endpoint: e})

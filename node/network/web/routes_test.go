@@ -87,7 +87,7 @@ func TestUpdateRoutesToReadyEndpoints(t *testing.T) {
 	s.Set(map[string]Route{"shop": {To: []Instance{{at(silent.Listener)[0].Address, ready}}}})
 	go func() {
 		w := httptest.NewRecorder()
-		s.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://shop/", nil))
+		s.ServeHTTP(w, fromLAN(t.Context(), "http://shop/"))
 		status <- w.Code
 	}()
 	<-arrived
@@ -108,7 +108,7 @@ func TestHTTPSServiceGetsHTTP2OnlyForGRPC(t *testing.T) {
 	s := New(Options{Logger: slog.New(slog.DiscardHandler)})
 	s.Set(map[string]Route{"shop": {To: at(service.Listener), Web: workload.Web{TLS: true}}})
 	for kind, want := range map[string]string{"text/plain": "HTTP/1.1 shop", "application/grpc": "HTTP/2.0 shop"} {
-		r, w := httptest.NewRequest(http.MethodGet, "http://shop/", nil), httptest.NewRecorder()
+		r, w := fromLAN(t.Context(), "http://shop/"), httptest.NewRecorder()
 		r.Header.Set("Content-Type", kind)
 		if s.ServeHTTP(w, r); w.Body.String() != want {
 			t.Errorf("%s: %q, want %q", kind, w.Body, want)

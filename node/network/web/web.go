@@ -92,7 +92,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	routes := s.routes[name]
 	_, secure := s.certificates[name]
 	s.mu.RUnlock()
-	if len(routes) == 0 {
+	if len(routes) == 0 || !routes[0].reaches(name, r) {
 		http.Error(w, "No app is configured for this host name.", http.StatusNotFound)
 		return
 	}
@@ -265,8 +265,10 @@ var errNoCertificate = errors.New("no certificate for this host")
 func (s *Server) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	c, ok := s.certificates[workload.CleanHost(hello.ServerName)]
-	if !ok {
+	host := workload.CleanHost(hello.ServerName)
+	routes := s.routes[host]
+	c, ok := s.certificates[host]
+	if !ok || len(routes) == 0 || !routes[0].accepts(host, hello.Conn) {
 		return nil, errNoCertificate
 	}
 	return c.pair, nil

@@ -34,6 +34,13 @@ func at(l net.Listener) []Instance {
 	return []Instance{{Address: netip.MustParseAddrPort(l.Addr().String())}}
 }
 
+// fromLAN returns a request from a client with a private address.
+func fromLAN(ctx context.Context, url string) *http.Request {
+	r := httptest.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	r.RemoteAddr = "10.0.0.2:40000"
+	return r
+}
+
 // through sends a request for a host by way of a proxy.
 func through(t *testing.T, proxy, method, host, path string, body io.Reader) (*http.Response, string) {
 	t.Helper()
@@ -153,7 +160,7 @@ func TestBurstsReuseConnections(t *testing.T) {
 		for range burst {
 			requests.Go(func() {
 				w := httptest.NewRecorder()
-				if s.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://shop/", nil)); w.Code != http.StatusOK {
+				if s.ServeHTTP(w, fromLAN(ctx, "http://shop/")); w.Code != http.StatusOK {
 					t.Errorf("status %d, want StatusOK", w.Code)
 				}
 			})
@@ -337,7 +344,7 @@ func TestRoutesByPath(t *testing.T) {
 		"rpc" + workload.ChallengePath + "token": "proof",
 	} {
 		w := httptest.NewRecorder()
-		if s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://"+url, nil)); w.Body.String() != want {
+		if s.ServeHTTP(w, fromLAN(t.Context(), "http://"+url)); w.Body.String() != want {
 			t.Errorf("%s: %q, want %q", url, w.Body, want)
 		}
 	}

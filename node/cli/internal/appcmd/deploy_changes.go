@@ -136,7 +136,11 @@ func (a *Commands) changeLines(w io.Writer, now api.AppDetail, succeeded bool) [
 		return now.Endpoints
 	}
 	return slices.DeleteFunc(slices.Clone(now.Endpoints), func(e api.Endpoint) bool {
-		return lines[e.Service] == nil && len(e.Silent) == 0
+		changedBehindPort := func(s workload.Service) bool {
+			return s.Spec.SharesNetwork() == e.Service && lines[s.Name] != nil
+		}
+		changed := lines[e.Service] != nil || slices.ContainsFunc(now.Spec.Services, changedBehindPort)
+		return !changed && len(e.Silent) == 0
 	})
 }
 

@@ -45,13 +45,22 @@ func (a *Commands) NodeCommands() []kit.Command {
 		Args:  "NODE",
 		Usage: "set a node's site or the ports that it publishes",
 		Help: "The site is stored in the node's \"site\" label. Running containers are not moved. " +
+			"On its public addresses, a new node publishes only the ports that you list with one of the two flags. " +
 			"Websites require both ports 80 and 443.",
-		Examples: []string{"piccolo node set board-2 --site farm", "piccolo node set cloud --ports 80,443"},
+		Examples: []string{
+			"piccolo node set board-2 --site farm",
+			"piccolo node set cloud --public-ports 80,443",
+			"piccolo node set cloud --public-ports +1883",
+		},
 		Flags: []ucli.Flag{
 			&ucli.StringFlag{Name: "site", Usage: "`SITE`, such as farm; empty for the default site"},
 			&ucli.StringFlag{
 				Name:  "ports",
 				Usage: "publish only these `PORTS` on the node: a list such as 80,443,8000-8010, none or all",
+			},
+			&ucli.StringFlag{
+				Name:  "public-ports",
+				Usage: "publish only these `PORTS` on its public addresses: a list, +LIST to add to it, none or all",
 			},
 		},
 		Run: a.setNode,
@@ -215,9 +224,18 @@ func (a *Commands) setNode(c *ucli.Context, conn *client.HTTP, args []string) er
 		patch.Ports = new(topology.PortList)
 	case ports != "":
 		patch.Ports = new(topology.PortList(ports))
-	case c.IsSet("ports") || !c.IsSet("site"): // an unset shell variable must not open all ports
+	}
+	switch ports := strings.ReplaceAll(c.String("public-ports"), " ", ""); {
+	case ports == "all":
+		patch.PublicPorts = new(topology.AllPorts)
+	case ports != "":
+		patch.PublicPorts = new(topology.PortList(ports))
+	}
+	// An unset shell variable must not open all ports.
+	emptyList := c.IsSet("ports") && patch.Ports == nil || c.IsSet("public-ports") && patch.PublicPorts == nil
+	if emptyList || patch.Labels == nil && patch.Ports == nil && patch.PublicPorts == nil {
 		return api.Invalidf("%s: nothing to set", c.Command.HelpName).
-			WithHint("use --site SITE, or --ports with a list, none or all")
+			WithHint("use --site SITE, or --ports or --public-ports with a list, none or all")
 	}
 	n, err := conn.PatchNode(c.Context, args[0], patch)
 	var done []string
@@ -226,6 +244,9 @@ func (a *Commands) setNode(c *ucli.Context, conn *client.HTTP, args []string) er
 	}
 	if patch.Ports != nil {
 		done = append(done, "offers "+offeredPorts(n.Ports))
+	}
+	if patch.PublicPorts != nil || patch.Ports != nil && len(n.PublicAddresses) > 0 {
+		done = append(done, "opens "+publicPorts(n))
 	}
 	return a.nodeDone(n, err, strings.Join(done, " and "))
 }
@@ -483,6 +504,9 @@ func (a *Commands) NodePage(w io.Writer, n topology.Node) {
 	if n.Ports != "" {
 		line("Offers", "%s", offeredPorts(n.Ports))
 	}
+	if len(n.PublicAddresses) > 0 {
+		line("Opens", "%s", publicPorts(n))
+	}
 	if n.LogLevel != "" {
 		line("Log level", "%s", n.LogLevel)
 	}
@@ -502,6 +526,27 @@ func (a *Commands) NodePage(w io.Writer, n topology.Node) {
 			line("Temperature", "%.0f °C", *u.Temperature)
 		}
 	}
+}
+
+// publicPorts describes the ports that a node serves on its public addresses.
+func publicPorts(n topology.Node) string {
+	where := " on a public address, but has none now"
+	if len(n.PublicAddresses) > 0 {
+		where = " on its public address " + n.PublicAddresses[0].String()
+	}
+	if len(n.PublicAddresses) > 1 {
+		where += " and " + n.PublicAddresses[1].String()
+	}
+	limit := n.PublicLimit()
+	switch {
+	case limit == topology.NoPorts, n.Ports == topology.NoPorts:
+		return "no ports" + where
+	case limit == "":
+		return "all the ports that it offers" + where
+	case n.Ports != "":
+		return "the ports " + display.Sanitize(string(limit)) + ", if it offers them," + where
+	}
+	return "the ports " + display.Sanitize(string(limit)) + where
 }
 
 func offeredPorts(l topology.PortList) string {

@@ -142,8 +142,8 @@ func (r *Replacement) Finish(ctx context.Context) error {
 		return err
 	}
 	var patches []api.NodePatch
-	if r.Old.Ports != "" {
-		patches = append(patches, api.NodePatch{Ports: &r.Old.Ports})
+	if patch, needed := r.portsPatch(successor); needed {
+		patches = append(patches, patch)
 	}
 	// Apps may be pinned to a former name, and a node gets one only by being renamed.
 	for _, former := range r.Old.FormerNames {
@@ -156,6 +156,17 @@ func (r *Replacement) Finish(ctx context.Context) error {
 		}
 	}
 	return os.Remove(r.opts.File)
+}
+
+// portsPatch returns the patch that gives the successor the ports that the user had listed for the old node.
+func (r *Replacement) portsPatch(successor topology.Node) (patch api.NodePatch, needed bool) {
+	if r.Old.Ports != "" {
+		patch.Ports = &r.Old.Ports
+	}
+	if listed := r.Old.PublicPorts; listed != "" && listed != topology.Unlisted && listed != successor.PublicPorts {
+		patch.PublicPorts = &r.Old.PublicPorts
+	}
+	return patch, patch.Ports != nil || patch.PublicPorts != nil
 }
 
 // load returns the saved node, or the zero value if there is none.

@@ -50,6 +50,7 @@ func TestInterruptedReplacementKeepsTheSettings(t *testing.T) {
 		Labels: map[string]*string{"disk": new("ssd")},
 		Ports:  new(topology.PortList("80")),
 	}
+	patch.PublicPorts = new(topology.NoPorts)
 	_, err := api.PatchNode.Call(t.Context(), o.Cluster, api.NodeChange{Node: node.ID, Patch: patch})
 	c.Must(err)
 	o.Node = "loft"
@@ -72,6 +73,9 @@ func TestInterruptedReplacementKeepsTheSettings(t *testing.T) {
 	c.Must(attempt(true).Finish(t.Context()))
 	if got := successor.Record(); got.Name != "loft" || !got.Called("attic") || got.Ports != "80" {
 		t.Errorf("got %+v, want loft with the former name attic and port 80", got)
+	}
+	if got := successor.Record().PublicPorts; got != topology.NoPorts {
+		t.Errorf("public ports = %q, want none", got)
 	}
 	_, err = Open(t.Context(), o)
 	c.WantError(err, api.KindConflict, "it is alive")

@@ -134,7 +134,7 @@ func (o InitOptions) createFirst(
 			err = errors.Join(err, dir.Clear(keep...))
 		}
 	}()
-	return warnings(report, m.Name, o.Advertise), create(o, dir, m)
+	return warnings(report, m.Name, o.Advertise, nil), create(o, dir, m)
 }
 
 // membership validates the options and fills in defaults.
@@ -180,13 +180,13 @@ func (o InitOptions) membership() (datadir.Membership, error) {
 
 // warnings lists the problems that did not prevent the node from being set up. An advertised address that this machine
 // does not have is not an error, because a router may forward it.
-func warnings(report readiness.Report, name string, advertise netip.AddrPort) []string {
+func warnings(report readiness.Report, name string, advertise netip.AddrPort, others []topology.Node) []string {
 	out := preflight.Warnings(report)
 	if advertise.IsValid() && !isOurs(advertise.Addr()) {
 		out = append(out, fmt.Sprintf("no interface of this machine has the address %s: "+
 			"other nodes can use it only if a router forwards it (see: ip address)", advertise.Addr()))
 	}
-	return append(out, exposed(name, advertise)...)
+	return append(out, exposed(name, advertise, others)...)
 }
 
 // isOurs reports whether an interface of this machine has the address.
@@ -353,6 +353,7 @@ func (o InitOptions) firstNode(m datadir.Membership, now time.Time) (n topology.
 		APIPort:    m.APIPort,
 		MachineID:  machine.ID(),
 	}
+	n.PublicPorts = topology.Unlisted
 	if n, err = topology.Apply(n, topology.SignalRequested, nil, now); err != nil {
 		return n, err
 	}

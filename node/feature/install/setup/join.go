@@ -265,7 +265,7 @@ func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
 		Cluster:  e.m.Cluster,
 		Role:     e.m.Role,
 		Master:   e.opts.Master,
-		Warnings: warnings(report, e.m.Name, e.opts.Advertise),
+		Warnings: warnings(report, e.m.Name, e.opts.Advertise, admission.View.Nodes),
 	}
 	res.Warnings = append(res.Warnings, clearLeftovers(ctx, e.opts.Options, e.m.ClusterID)...)
 	if admission.Plan.Network != nil {

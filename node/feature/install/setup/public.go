@@ -3,32 +3,39 @@ package setup
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"piccolo.io/piccolo/node/host/netmon"
+	"piccolo.io/piccolo/topology"
 )
 
-// exposed returns a warning if the node has a public address, which exposes all published ports to the internet.
-func exposed(name string, advertise netip.AddrPort) []string {
+// exposed returns a warning if the node has a public address. others are the cluster's nodes, if it already exists.
+func exposed(name string, advertise netip.AddrPort, others []topology.Node) []string {
 	places, _ := netmon.Places() // on error, only the advertised address is checked
 	a := publicAddress(advertise.Addr(), places)
 	if !a.IsValid() {
 		return nil
 	}
-	return []string{fmt.Sprintf("this machine has the public address %s, "+
-		"so every port that an app publishes is reachable from the internet (to limit them, run on a master: "+
-		"piccolo node set %s --ports 80,443, or --ports none)", a, name)}
+	oldMaster := func(n topology.Node) bool {
+		return n.Role == topology.RoleMaster && n.Format < topology.PublicPortsFormat
+	}
+	if slices.ContainsFunc(others, oldMaster) {
+		return []string{fmt.Sprintf("this machine has the public address %s, and a master of an older release "+
+			"may open every published port on it (to limit them, run on a master: "+
+			"piccolo node set %s --ports 80,443, or --ports none)", a, name)}
+	}
+	return []string{fmt.Sprintf("this machine has the public address %s, on which it publishes only the ports that "+
+		"you list (for websites, run on a master: piccolo node set %s --public-ports 80,443)", a, name)}
 }
 
 // publicAddress returns the advertised address or a local IPv4 address if it is public, and the zero value otherwise.
-// It ignores local IPv6 addresses, because boards at home have global ones behind the router's firewall.
+// It ignores local IPv6 addresses, because most boards at home have a global one.
 func publicAddress(advertised netip.Addr, places []netmon.Place) netip.Addr {
-	carrierNAT := netip.MustParsePrefix("100.64.0.0/10") // also used by Tailscale
-	public := func(a netip.Addr) bool { return a.IsGlobalUnicast() && !a.IsPrivate() && !carrierNAT.Contains(a) }
-	if public(advertised) {
+	if topology.IsPublic(advertised) {
 		return advertised
 	}
 	for _, p := range places {
-		if p.Addr.Is4() && public(p.Addr) && !advertised.IsLoopback() {
+		if p.Addr.Is4() && topology.IsPublic(p.Addr) && !advertised.IsLoopback() {
 			return p.Addr
 		}
 	}
