@@ -101,6 +101,7 @@ func (d *daemon) buildFeatures(engine *podman.Engine, kept *cache.Cache) {
 		Clock:      d.clock,
 		Logger:     d.opts.Logger,
 		Containers: func() []podman.Container { return d.agent.Processes() },
+		PortTaken:  d.portTaken,
 		Checker:    d.health,
 		Cache:      kept,
 		Changed:    make(chan struct{}, 1),

@@ -54,6 +54,8 @@ type Node struct {
 	Epoch func() workload.Epoch
 	// Containers returns Podman's latest list of containers, without calling Podman.
 	Containers func() []podman.Container
+	// PortTaken reports whether another program is using a port that every node publishes. It may be nil.
+	PortTaken func(workload.PublishedPort) bool
 	// Online reports whether the node has a session with a master.
 	Online func() bool
 	// Runner runs the plan's instances, and Checker runs commands in their containers without writing to disk.

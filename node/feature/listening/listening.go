@@ -24,7 +24,8 @@ const (
 )
 
 // Check returns a problem for each service of an app that does not listen on a published TCP port. Its severity is info
-// if the service may still be starting. Nodes that do not respond within a second are omitted.
+// if the service may still be starting. It also returns one for each node on which another program uses a published
+// port. Nodes that do not respond within a second are omitted.
 var Check = op.Op[string, []api.StatusProblem]{
 	ID: "checkPorts", Route: "GET /api/v1/apps/{app}/closed-ports", Summary: "list the ports on which nothing listens",
 	Needs: auth.AppsRead, On: auth.OfApp,
@@ -49,7 +50,12 @@ type run struct {
 func Serve(h *feature.Host) {
 	c := &checker{h: h, passed: map[run]bool{}}
 	op.Handle(h.Router, Check, func(ctx context.Context, _ auth.Principal, app string) ([]api.StatusProblem, error) {
-		return c.check(ctx, func(name string) bool { return name == app }), nil
+		var taken []api.StatusProblem
+		var asking sync.WaitGroup
+		asking.Go(func() { taken = c.taken(ctx, app) })
+		closed := c.check(ctx, func(name string) bool { return name == app })
+		asking.Wait()
+		return append(closed, taken...), nil
 	})
 	h.APIHooks.ClosedPorts = func(ctx context.Context, p auth.Principal) []api.StatusProblem {
 		mayBeStarting := func(found api.StatusProblem) bool { return found.Severity == workload.SeverityInfo }

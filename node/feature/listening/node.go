@@ -32,6 +32,7 @@ type sockets struct {
 
 // ServeNode answers a list of container IDs with their sockets. It omits the containers that it cannot inspect.
 func ServeNode(n *feature.Node) {
+	serveTaken(n)
 	n.Handle(name, func(_ context.Context, request json.RawMessage, s io.ReadWriter) error {
 		var containers []string
 		if err := json.Unmarshal(request, &containers); err != nil {
