@@ -43,7 +43,7 @@ func unsavedData(apps []workload.App, instances []workload.InstanceStatus) (name
 				}
 			}
 			for _, i := range instances {
-				for _, target := range i.Anonymous {
+				for _, target := range svc.AnonymousData(i) {
 					if i.App == app.Name && i.Service == svc.Name && !app.ProtectsPath(svc.Name, target) {
 						add(target + " (anonymous volume of " + app.Name + "/" + svc.Name + ")")
 					}

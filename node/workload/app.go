@@ -117,6 +117,8 @@ type Service struct {
 	// ImageChoice says who chose the digest in Spec.Image. The masters set it. It is empty if the image has no digest,
 	// and in the revisions of format 5 and older.
 	ImageChoice ImageChoice `json:"image_choice,omitempty"`
+	// Disposable lists the paths in the container whose anonymous volumes hold no data, such as caches.
+	Disposable []string `json:"disposable,omitempty"`
 }
 
 // ImageChoice is how the user has named an image that a revision refers to by its digest.
@@ -288,6 +290,9 @@ type Volume struct {
 	Labels     map[string]string `json:"labels,omitempty"`
 	// Floating allows an instance to start on another node with an empty volume.
 	Floating bool `json:"floating,omitempty"`
+	// Adopted means that the masters have added the volume in the place of an anonymous one, to protect its files. The
+	// Compose file does not mention it.
+	Adopted bool `json:"adopted,omitempty"`
 }
 
 // Network is a network that an app's containers share.

@@ -103,6 +103,9 @@ func (a App) whyDown(s Service, instances []InstanceStatus, rollingOut bool) Tex
 // whyStuck explains why an instance on a node that is lost or in maintenance has no replacement.
 func (a App) whyStuck(s Service, i InstanceStatus, unplaced *InstanceStatus) Text {
 	board := i.NodeName + ", which is " + i.absence()
+	if targets := s.AnonymousData(i); len(targets) > 0 {
+		return ReasonCannotMove.Say(cannotMove + "its anonymous volume at " + targets[0] + " is on " + board)
+	}
 	switch volumes := s.Spec.HomeVolumes(a.Volumes); {
 	case len(volumes) > 0 && !slices.ContainsFunc(volumes, func(v string) bool { return !a.Protections[v].Mirrored() }):
 		return Say(": it is on " + board + ", and no copy of its data has taken over")

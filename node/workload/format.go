@@ -44,6 +44,8 @@ func (r *Requirement) instance(i Instance) {
 	r.need(tlsFormat, "an https probe", i.Spec.Live.is("HTTPS") || i.Spec.Ready.is("HTTPS"))
 	r.need(4, "a pre_start, post_start or pre_stop hook", i.Spec.HasHooks())
 	r.need(OrderFormat, "the timeout of a hook", i.Spec.HookTime() > 0)
+	adopted := func(m Mount) bool { return i.Volumes[m.Source].Adopted }
+	r.need(AnonymousFormat, "a protected anonymous volume", slices.ContainsFunc(i.Spec.Mounts, adopted))
 	hasExtension := func(m Mount) bool { return m.Scratch != "" || m.Shared() }
 	r.need(4, "x-piccolo on a mount", slices.ContainsFunc(i.Spec.Mounts, hasExtension))
 }
@@ -59,6 +61,7 @@ func (r *Requirement) service(s Service) {
 	r.need(3, "the user of a rule", s.HasRuleUser())
 	r.need(2, "x-piccolo: {autoscale: …}", s.Autoscale != nil)
 	r.need(2, "x-piccolo: {priority: …}", s.Priority != "")
+	r.need(AnonymousFormat, "x-piccolo: {disposable: …}", len(s.Disposable) > 0)
 	selectsSite := func(c Constraint) bool { return c.Key == SiteConstraint }
 	r.need(1, "x-piccolo: {site: …}", slices.ContainsFunc(s.Placement.Constraints, selectsSite))
 }

@@ -61,7 +61,7 @@ func TestEveryFieldIsJudged(t *testing.T) {
 			Egress CDI PreStart PostStart PreStop`,
 		reflect.TypeFor[Hook]():    "Privileged CapAdd SecurityOpt Command User WorkingDir Env Image Entrypoint CapDrop ReadOnly Limits Isolated Timeout",
 		reflect.TypeFor[Mount]():   "Type Source ReadOnly SELinux Target Size Mode Options Propagation CreatePath NoCopy Subpath Group Scratch Step Delivery",
-		reflect.TypeFor[Volume]():  "Name External Driver DriverOpts Labels Floating",
+		reflect.TypeFor[Volume]():  "Name External Driver DriverOpts Labels Floating Adopted",
 		reflect.TypeFor[Network](): "Name Driver DriverOpts Subnets External Internal Labels IPv6 Gateways Number OfApp",
 	} {
 		for f := range structure.Fields() {

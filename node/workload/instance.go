@@ -285,6 +285,8 @@ type InstanceStatus struct {
 	NoVolumes bool `json:"no_volumes,omitempty"`
 	// Anonymous lists the targets of the instance's anonymous volumes, including those that its image declares.
 	Anonymous []string `json:"anonymous,omitempty"`
+	// Unwritten lists those of them that the node watches, and to which nothing has been written.
+	Unwritten []string `json:"unwritten,omitempty"`
 	// HealthyWithin is the Deadline of the container's health check, from the Compose file or the image. It is 0 if
 	// there is no check and nil if the node does not report it.
 	HealthyWithin *topology.Duration `json:"healthy_within,omitempty"`

@@ -141,6 +141,6 @@ func (a App) ProtectsPath(service, target string) bool {
 
 // AnonymousNote returns the note that a deploy shows for an anonymous volume of a service.
 func AnonymousNote(service, target string) string {
-	return "service " + service + " keeps " + target + " in an anonymous volume, which a failover or drain " +
-		"leaves behind as an old copy; mount a named volume for data"
+	return "service " + service + " keeps " + target + " in an anonymous volume, and stays on its node once it has " +
+		"written there; if that is only a cache, set " + DisposableLine(target)
 }

@@ -162,8 +162,10 @@ type LeftData struct {
 	At   time.Time `json:"at"`
 	// Volumes is keyed by Podman name.
 	Volumes map[string]LeftVolume `json:"volumes,omitempty"`
-	// Slots lists the slots that had writable bind mounts; see SlotName.
+	// Slots lists the slots that had writable bind mounts or data in anonymous volumes; see SlotName.
 	Slots []string `json:"slots,omitempty"`
+	// Anonymous holds the targets of those anonymous volumes, by slot. An entry counts only while its slot is in Slots.
+	Anonymous map[string][]string `json:"anonymous,omitempty"`
 }
 
 // LeftVolume lists the nodes whose volume of the same name is not the missing one.

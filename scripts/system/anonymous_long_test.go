@@ -3,12 +3,14 @@
 package system
 
 import (
+	"errors"
 	"fmt"
 	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/scripts/lab"
 )
@@ -83,10 +85,17 @@ func (d declaring) oldCopy(b *lab.Board, target string) string {
 	return d.app + "/" + regexp.MustCompile(row).FindStringSubmatch(d.piccolo(d.Board(1), ok(), "volume ls").Out)[1]
 }
 
-// TestAnonymousVolumes follows the volumes that an image declares through failovers, moves and protection, with Podman 5 and 4.
-func TestAnonymousVolumes(t *testing.T) {
+const (
+	// declaredData is a VOLUME of the image. mountAbove mounts a volume above it, and mountBelow in the image's other one.
+	declaredData = "/var/lib/postgresql/data"
+	mountAbove   = "v:/var/lib/postgresql"
+	mountBelow   = "v:/var/notes/unused"
+)
+
+// declaringCluster starts a master and two subs that have the image and a backup target. The last board has the given base.
+func declaringCluster(t *testing.T, base string) *fleet {
 	f := &fleet{cluster: &cluster{Lab: lab.Up(t, 2, lab.Options{Base: "trixie", DataMB: 4096}), t: t}}
-	f.Add(lab.Options{Base: "bookworm", DataMB: 4096})
+	f.Add(lab.Options{Base: base, DataMB: 4096})
 	first := f.Board(1)
 	for _, file := range []string{onHost(t, "../lab/images", "real"), "../../testdata/iot/db.sh"} {
 		if out, err := exec.Command("cp", file, onBoard(first, "/root")).CombinedOutput(); err != nil {
@@ -102,15 +111,133 @@ func TestAnonymousVolumes(t *testing.T) {
 	f.piccolo(first, ok(), "image push /root/declaring.tar")
 	first.Exec("mkdir", "/mnt/usb")
 	f.piccolo(first, ok(), "backup target add usb /mnt/usb --node board1")
-	const above, data = "v:/var/lib/postgresql", "/var/lib/postgresql/data"
+	return f
+}
 
-	t.Log("a failover leaves an old copy, which can be restored")
+// staysOn checks that no other board has ever had a container of the database, and that this one has its files.
+func (d declaring) staysOn(on, other *lab.Board) {
+	d.t.Helper()
+	d.hasRows()
+	d.hasNote()
+	d.expect(on, ok(d.app+"-db-1"), "podman", "ps")
+	d.expect(other, ok(`^$`), "podman", "volume", "ls", "-q")
+}
+
+// rebootAll reboots all nodes in turn, and switches each board on again.
+func (d declaring) rebootAll() {
+	d.t.Helper()
+	d.Board(1).Spawn("piccolo", "node", "reboot", "--all", "--yes")
+	for range d.Boards() {
+		var off *lab.Board
+		d.Eventually(5*time.Minute, "the next board shuts down", func() error {
+			at := slices.IndexFunc(d.Boards(), func(b *lab.Board) bool { return !isOn(b) })
+			if at < 0 {
+				return errors.New("all are on")
+			}
+			off = d.Boards()[at]
+			return nil
+		})
+		off.Start()
+	}
+	d.states(ready, isReady, d.Boards()...)
+	d.shows(d.Board(1), "node reboot", "Rebooted")
+}
+
+// TestDatabaseInAnImageVolume checks that PostgreSQL keeps the rows that it has written to its image's VOLUME.
+func TestDatabaseInAnImageVolume(t *testing.T) {
+	f := declaringCluster(t, "trixie")
+	first := f.Board(1)
 	d := declaring{f.cluster, "shop"}
-	d.put("", "", ok("keeps "+data+" in an anonymous volume", "old copy"))
+	d.put("", "", ok("keeps "+declaredData+" in an anonymous volume"))
+	d.shows(first, "status", "no copy and no backup: shop/db:"+declaredData+` \(`) // it has not written to /var/notes
 	d.fill()
 	on, other := d.boards()
+	d.shows(first, "forecast "+on.Name, regexp.QuoteMeta("x-piccolo: {disposable: ["+declaredData+", /var/notes]}"))
+
+	t.Log("a power cut")
 	on.Sync()
 	on.PowerCut()
+	d.shows(first, "status", "anonymous volume at "+declaredData+" is on "+on.Name+", which is lost")
+	d.Eventually(3*time.Minute, "the node has been lost for far longer than a failover takes", func() error {
+		if alerts := first.Exec("piccolo", "alert", "ls", "-o", "json"); !strings.Contains(alerts, "NodeLost") {
+			return errors.New(alerts)
+		}
+		return nil
+	})
+	on.Start()
+	d.staysOn(on, other)
+
+	t.Log("a drain")
+	d.piccolo(first, ok(), "node maintenance --yes --wait "+on.Name)
+	d.piccolo(first, ok(), "node resume "+on.Name)
+	d.staysOn(on, other)
+
+	t.Log("a reboot of all nodes")
+	d.rebootAll()
+	d.staysOn(on, other)
+
+	t.Log("a drain that moves the volumes")
+	d.piccolo(first, ok(), "node maintenance --yes --wait --move-volumes "+on.Name)
+	d.hasRows()
+	d.hasNote()
+	d.expect(other, ok("shop-db-1"), "podman", "ps")
+	d.piccolo(first, ok(), "node resume "+on.Name)
+	d.oldCopy(on, declaredData)
+
+	t.Log("a backup of another volume includes them")
+	d.put(mountBelow, "v: {x-piccolo: {backup: usb}}", ok())
+	d.adopted()
+	d.prints(psql("checkpoint; select 1"), "1")
+	d.piccolo(first, ok(), "backup now shop/db-data")
+	d.prints(psql("drop table t; select 1"), "1")
+	d.piccolo(first, ok(), "volume restore shop/db-data --yes --key "+dataDir+"/recovery.key")
+	d.hasRows()
+	d.put(mountBelow, "v: {x-piccolo: {backup: usb}}", ok("up to date"))
+	d.piccolo(first, ok(), "app rollback shop 1")
+	d.hasRows()
+	d.piccolo(first, ok(), "app rm shop --yes")
+
+	t.Log("so do its copies")
+	d.app = "barn"
+	d.put("", "", ok())
+	d.fill()
+	d.put(mountBelow, "v: {x-piccolo: {copies: 1, size: 256M}}", ok())
+	d.adopted()
+	d.shows(first, "volume show barn/db-data", `State +protected`)
+	on, other = d.boards()
+	on.PowerCut()
+	d.shows(first, "volume show barn/db-data", `Writer +`+other.Name)
+	d.hasRows()
+	d.hasNote()
+}
+
+// adopted waits until both volumes of the image have become named ones, with their files.
+func (d declaring) adopted() {
+	d.t.Helper()
+	on, _ := d.boards()
+	d.oldCopy(on, declaredData)
+	d.oldCopy(on, "/var/notes")
+	d.shows(d.Board(1), "volume ls", d.app+" +db-data", d.app+" +db-notes")
+	d.hasRows()
+	d.hasNote()
+}
+
+// TestAnonymousVolumes follows the volumes that an image declares through moves and protection, with Podman 5 and 4.
+func TestAnonymousVolumes(t *testing.T) {
+	f := declaringCluster(t, "bookworm")
+	first := f.Board(1)
+	const above, data = mountAbove, declaredData
+
+	t.Log("the user gives up a lost node's volumes, and later restores them")
+	d := declaring{f.cluster, "shop"}
+	d.put("", "", ok("keeps "+data+" in an anonymous volume"))
+	d.fill()
+	on, other := d.boards()
+	current := regexp.MustCompile(`db-\w{8}`).FindString(d.piccolo(first, ok(), "volume ls").Out)
+	on.Sync()
+	on.PowerCut()
+	d.shows(first, "node ls", on.Name+" .*NotReady")
+	d.piccolo(first, ok(), "volume move --no-copy --yes shop/"+current+" "+other.Name)
 	d.prints(psql("select count(*) from pg_tables where tablename = current_schema"), "0")
 	old := d.oldCopy(on, data)
 	d.piccolo(first, fails(5, "lost"), "volume rm --old --yes "+old)
@@ -138,6 +265,7 @@ func TestAnonymousVolumes(t *testing.T) {
 	t.Log("a backup covers the volume below it")
 	d.put(above, "v: {x-piccolo: {backup: usb}}", ok())
 	d.oldCopy(on, data)
+	d.oldCopy(on, "/var/notes") // it has become a named volume
 	d.hasRows()
 	d.prints(psql("checkpoint; select 1"), "1")
 	d.piccolo(first, ok(), "backup now shop/v")
@@ -151,11 +279,12 @@ func TestAnonymousVolumes(t *testing.T) {
 	d.hasRows()
 	d.piccolo(first, ok(), "app rm shop --yes")
 
-	t.Log("copies cover an existing volume, and a move of the disk takes the other one along")
+	t.Log("copies cover an existing volume, and a move of the disk takes a disposable one along")
 	d.app = "barn"
 	d.put("", "", ok())
 	d.fill()
-	d.put(above, "v: {x-piccolo: {copies: 1, size: 256M}}", ok())
+	file := fmt.Sprintf(declaringDatabase, d.app, above, "v: {x-piccolo: {copies: 1, size: 256M}}")
+	d.deploy(strings.Replace(file, "    stop_signal:", "    x-piccolo: {disposable: [/var/notes]}\n    stop_signal:", 1), ok())
 	d.hasRows()
 	on, other = d.boards()
 	d.shows(first, "volume show barn/v", `State +protected`)
@@ -175,7 +304,10 @@ func TestAnonymousVolumes(t *testing.T) {
 	d.put("", "", ok())
 	d.fill()
 	d.put("v:"+data, "v: {x-piccolo: {copies: 1, size: 256M}}", ok())
+	on, _ = d.boards()
+	d.oldCopy(on, "/var/notes")
 	d.hasRows()
+	d.hasNote()
 	d.piccolo(first, ok(), "app rm mill --yes")
 
 	t.Log("a new volume is protected from the start, with either Podman")

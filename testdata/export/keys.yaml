@@ -67,7 +67,7 @@ services:
       placement: {constraints: [node.role!=manager], preferences: [{spread: node.site}], max_replicas_per_node: 1}
     x-piccolo:
       {host: example.org, path: /api, port: 8080, certificate: tls, protocol: h2c, allow_from: [10.0.0.0/8, "::1"], basic_auth: users, trusted_proxies: [10.0.0.0/8, "::1"], metrics: 9100/m,
-       devices: exclusive, site: barn, offline: {stop_after: 10m}, move_after: 0s}
+       devices: exclusive, site: barn, offline: {stop_after: 10m}, move_after: 0s, disposable: [/var/cache]}
   job: {image: "job:1", healthcheck: {disable: true}, deploy: {replicas: 0}, network_mode: none}
   agent: {image: "agent:1", restart: "on-failure:2", deploy: {mode: global}, network_mode: bridge, x-piccolo: {logs: none}}
   sidecar: {image: "side:1", restart: "no", network_mode: "container:db"}

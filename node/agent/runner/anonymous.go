@@ -28,6 +28,11 @@ type AnonymousVolume struct {
 	Incoming bool `json:"incoming,omitempty"`
 	// Problem is why its files could not be copied into the protected data above Target.
 	Problem string `json:"problem,omitempty"`
+	// Seed identifies the files that the image gave it, if any. Written means that it has had other files.
+	Seed    string `json:"seed,omitempty"`
+	Written bool   `json:"written,omitempty"`
+	// Unwritten means that it is not Written, and that the Keeper watches it. That ends with the daemon.
+	Unwritten bool `json:"-"`
 }
 
 // Old reports whether the volume is an old copy.
@@ -64,6 +69,7 @@ func (a Anonymous) leave(now time.Time, match func(AnonymousVolume) bool) Anonym
 		}
 		v.Left = now
 		v.Problem = ""
+		v.Unwritten = false
 		left = append(left, v)
 	}
 	return append(stay, left...)
@@ -76,6 +82,9 @@ func (a Anonymous) use(now time.Time, v AnonymousVolume) Anonymous {
 	superseded := func(o AnonymousVolume) bool { return o.Slot == v.Slot && o.Target == v.Target && o.Name != v.Name }
 	a = a.leave(now, superseded)
 	if at := a.Index(v.Name); at >= 0 {
+		v.Seed = a[at].Seed
+		v.Written = a[at].Written
+		v.Unwritten = a[at].Unwritten
 		a[at] = v
 		return a
 	}
@@ -149,14 +158,71 @@ func anonymousOf(c *podman.Container, i workload.Instance) map[string]string {
 	return found
 }
 
-// anonymousTargets returns the targets of the unit's anonymous volumes, or of those that await its next container.
-func (w *Runner) anonymousTargets(u *unit, i workload.Instance) (targets []string) {
-	if u.ctr != nil {
-		targets = slices.Sorted(maps.Keys(anonymousOf(u.ctr, i)))
-	} else {
-		targets = slices.Sorted(maps.Keys(w.Anonymous().of(slotOf(i))))
+// anonymousTargets returns the targets of the unit's anonymous volumes, or of those that await its next container, and
+// those of them that are unwritten.
+func (w *Runner) anonymousTargets(u *unit, i workload.Instance) (targets, unwritten []string) {
+	recorded := w.Anonymous()
+	var names map[string]string
+	if u.ctr != nil && u.refused == 0 {
+		names = anonymousOf(u.ctr, i)
+	} else if kept := recorded.of(slotOf(i)); len(kept) > 0 {
+		names = map[string]string{}
+		for target, v := range kept {
+			names[target] = v.Name
+		}
 	}
-	return targets[:min(len(targets), workload.MaxAnonymous)]
+	if len(names) == 0 {
+		return nil, nil
+	}
+	for _, target := range slices.Sorted(maps.Keys(names)) {
+		at := recorded.Index(names[target])
+		neverUsed := at < 0 && u.ctr != nil && neverRan(u.ctr) && u.state != workload.StateStarting
+		if neverUsed || at >= 0 && recorded[at].Unwritten {
+			unwritten = append(unwritten, target)
+		} else {
+			targets = append(targets, target)
+		}
+	}
+	// The limit drops the unwritten ones first.
+	targets = targets[:min(len(targets), workload.MaxAnonymous)]
+	unwritten = unwritten[:min(len(unwritten), workload.MaxAnonymous-len(targets))]
+	targets = append(targets, unwritten...)
+	slices.Sort(targets)
+	return targets, unwritten
+}
+
+func neverRan(c *podman.Container) bool { return c.StartedAt.IsZero() && !c.CutOff }
+
+// seedAnonymous lets the Keeper see a container's new anonymous volumes when they have only the image's files. Hooks
+// that run before the start may already have written to them.
+func (w *Runner) seedAnonymous(ctx context.Context, c *podman.Container, i workload.Instance) error {
+	if w.keeper == nil || i.Service == "" || len(i.Spec.PreStart) > 0 || !neverRan(c) {
+		return nil
+	}
+	recorded := func(name string) bool { return w.Anonymous().Index(name) >= 0 }
+	fresh := slices.DeleteFunc(slices.Collect(maps.Values(anonymousOf(c, i))), recorded)
+	if len(fresh) == 0 {
+		return nil
+	}
+	if err := w.opts.Podman.Init(ctx, c.ID); err != nil {
+		return err
+	}
+	w.keeper.Seeded(ctx, fresh)
+	return nil
+}
+
+// checkLastWrites makes the report of an instance's stop include what it wrote while it stopped. The masters move it
+// on that report.
+func (w *Runner) checkLastWrites(ctx context.Context, i workload.Instance) {
+	unwritten := func(v AnonymousVolume) bool { return v.Unwritten && v.Slot == slotOf(i) }
+	if w.keeper != nil && slices.ContainsFunc(w.Anonymous(), unwritten) {
+		w.keeper.CheckWrites(ctx)
+	}
+}
+
+// Leave returns a with the named volume as an old copy.
+func (a Anonymous) Leave(now time.Time, name string) Anonymous {
+	return a.leave(now, func(v AnonymousVolume) bool { return v.Name == name })
 }
 
 // recordAnonymousOf records the anonymous volumes of the unit's container once it has run. Until then they hold no
@@ -165,8 +231,7 @@ func (w *Runner) recordAnonymousOf(u *unit) {
 	if u.ctr == nil || len(u.ctr.VolumeAt) == 0 {
 		return
 	}
-	neverRan := u.ctr.StartedAt.IsZero() && !u.ctr.CutOff
-	if neverRan || u.noted == u.ctr.ID {
+	if neverRan(u.ctr) || u.noted == u.ctr.ID {
 		return
 	}
 	u.noted = u.ctr.ID

@@ -79,6 +79,38 @@ func TestAnonymousVolumesFollowTheirSlot(t *testing.T) {
 	})
 }
 
+func TestReportOfAStopIncludesTheLastWrites(t *testing.T) {
+	run(t, func(r *rig) {
+		setUnwritten := func(unwritten bool) {
+			r.editAnonymous(func(a Anonymous) Anonymous { a[0].Unwritten = unwritten; return a })
+		}
+		k := &fakeKeeper{check: func() { setUnwritten(false) }}
+		r.stop()
+		r.keeper = k
+		r.engine.images["db"] = podman.Image{ID: "i-db", Volumes: []string{"/data"}}
+		r.start()
+		db := instance("db", func(i *workload.Instance) { i.Spec.Image = "db" })
+		wantUnwritten := func(when string, want ...string) {
+			t.Helper()
+			r.applyPlan(db)
+			r.after(time.Minute)
+			if got := r.Statuses()[0].Unwritten; !slices.Equal(got, want) {
+				t.Fatalf("%s: got the unwritten volumes %v, want %v", when, got, want)
+			}
+		}
+		wantUnwritten("before it is watched")
+		setUnwritten(true)
+		wantUnwritten("while it is watched", "/data")
+		db.Stopped = true
+		wantUnwritten("after the stop")
+		db.Stopped = false
+		wantUnwritten("after another start")
+		if want := []string{r.Anonymous()[0].Name}; !slices.Equal(k.seeded, want) {
+			t.Errorf("got the seeded volumes %v, want %v", k.seeded, want)
+		}
+	})
+}
+
 func TestNewAppInheritsNothingFromARemovedOne(t *testing.T) {
 	run(t, func(r *rig) {
 		db := func(version string, revision, first int) workload.Instance {

@@ -25,6 +25,10 @@ type Keeper interface {
 	// Enclose copies a volume to the directory sub of dir, and marks that. Without replace, it copies
 	// nothing if there are files.
 	Enclose(ctx context.Context, volume, dir, sub string, replace bool) error
+	// Seeded is called when new volumes have the image's files, before their container first starts.
+	Seeded(ctx context.Context, volumes []string)
+	// CheckWrites returns when AnonymousVolume.Written and Unwritten reflect all earlier writes.
+	CheckWrites(ctx context.Context)
 	// VolumesChanged is called when Podman's volumes or the result of Anonymous change. It must not block.
 	VolumesChanged()
 }
@@ -35,7 +39,8 @@ func (w *Runner) SetKeeper(k Keeper) { w.keeper = k }
 // protects reports whether the mount above a target is one that encloses it.
 func (w *Runner) protects(i workload.Instance, target string) bool {
 	above, ok := i.Spec.DataAbove(target)
-	return ok && slices.Contains(w.keeper.Protected(i.ID), above.Target)
+	adopted := above.Target == target && i.Volumes[above.Source].Adopted
+	return ok && (adopted || slices.Contains(w.keeper.Protected(i.ID), above.Target))
 }
 
 // unenclosed reports whether the unit's container has an anonymous volume that should be enclosed.

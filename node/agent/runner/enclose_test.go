@@ -21,6 +21,8 @@ type fakeKeeper struct {
 	protected []string
 	copied    map[string]string
 	full      bool
+	seeded    []string
+	check     func()
 }
 
 func (k *fakeKeeper) with(f func()) {
@@ -30,6 +32,16 @@ func (k *fakeKeeper) with(f func()) {
 }
 
 func (k *fakeKeeper) VolumesChanged() {}
+
+func (k *fakeKeeper) Seeded(_ context.Context, volumes []string) {
+	k.with(func() { k.seeded = append(k.seeded, volumes...) })
+}
+
+func (k *fakeKeeper) CheckWrites(context.Context) {
+	if k.check != nil {
+		k.check()
+	}
+}
 
 func (k *fakeKeeper) Protected(string) (targets []string) {
 	k.with(func() { targets = k.protected })

@@ -91,7 +91,7 @@ func (w *Runner) RunOnce(ctx context.Context, r streamproto.ExecRequest, attach 
 	defer w.release(o, i.ID)
 	id, err := w.create(w.ctx, i, o.network) // if it were canceled, the container could appear after its removal
 	if err == nil {
-		code, err = attach(ctx, id, func() error { return w.startRouted(ctx, id, i) })
+		code, err = attach(ctx, id, func() error { return w.startRouted(ctx, &podman.Container{ID: id}, i) })
 	}
 	if err != nil {
 		err = cmp.Or(context.Cause(ctx), err)

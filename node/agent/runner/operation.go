@@ -215,11 +215,11 @@ func (w *Runner) launch(ctx context.Context, c podman.Container, i workload.Inst
 		if w.opts.Starting != nil {
 			w.opts.Starting(c)
 		}
-		err = w.startRouted(ctx, c.ID, i)
+		err = w.startRouted(ctx, &c, i)
 	}
 	if errors.Is(err, podman.ErrNetworkNotFound) { // a power cut can truncate the network's config file
 		if _, err = w.networks(ctx, i); err == nil {
-			err = w.startRouted(ctx, c.ID, i)
+			err = w.startRouted(ctx, &c, i)
 		}
 	}
 	return err
@@ -268,6 +268,7 @@ func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
 			w.opts.Drain(ctx, i)
 		}
 		err := w.opts.Podman.Stop(ctx, id, preStop(ctx, grace))
+		w.checkLastWrites(ctx, i)
 		return w.after(ctx, u, id, func() {
 			if err != nil && !errors.Is(err, podman.ErrNotFound) {
 				w.postpone(u, err)

@@ -31,11 +31,15 @@ func routesOf(i workload.Instance) (r podman.Routes, needed bool) {
 }
 
 // startRouted starts a container. Its routes and egress rules are set first, because its process may connect at once.
-func (w *Runner) startRouted(ctx context.Context, id string, i workload.Instance) error {
+func (w *Runner) startRouted(ctx context.Context, c *podman.Container, i workload.Instance) error {
+	id := c.ID
 	if err := w.ensureParents(i); err != nil {
 		return err
 	}
 	if err := w.initVolumes(ctx, id, i); err != nil {
+		return err
+	}
+	if err := w.seedAnonymous(ctx, c, i); err != nil {
 		return err
 	}
 	if r, needed := routesOf(i); needed {

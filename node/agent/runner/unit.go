@@ -284,8 +284,8 @@ func (w *Runner) status(u *unit) workload.InstanceStatus {
 		Log:           slices.Clone(u.log),
 		Completed:     u.completed(),
 		Homes:         i.HomesMark(),
-		Anonymous:     w.anonymousTargets(u, i),
 	}
+	s.Anonymous, s.Unwritten = w.anonymousTargets(u, i)
 	s.SetWhy(cmp.Or(u.reason, w.unchanged(u.want)))
 	if u.replaced() {
 		s.SetWhy(workload.Say("a one-off command runs in its place"))

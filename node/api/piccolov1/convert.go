@@ -587,6 +587,7 @@ func fromInstance(s workload.InstanceStatus) *InstanceStatus {
 		Completed:     s.Completed,
 		NoVolumes:     s.NoVolumes,
 		Anonymous:     s.Anonymous,
+		Unwritten:     s.Unwritten,
 		ReasonCode:    string(s.ReasonCode),
 		ReasonMarks:   string(s.ReasonMarks),
 	}
@@ -616,6 +617,7 @@ func (x *InstanceStatus) status() workload.InstanceStatus {
 		Completed:     x.GetCompleted(),
 		NoVolumes:     x.GetNoVolumes(),
 		Anonymous:     x.GetAnonymous(),
+		Unwritten:     x.GetUnwritten(),
 		ReasonCode:    workload.ReasonCode(x.GetReasonCode()),
 		ReasonMarks:   workload.Marks(x.GetReasonMarks()),
 	}

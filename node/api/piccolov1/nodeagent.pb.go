@@ -968,6 +968,7 @@ type InstanceStatus struct {
 	Anonymous     []string               `protobuf:"bytes,22,rep,name=anonymous,proto3" json:"anonymous,omitempty"`                              // targets of anonymous volumes, including those that the image declares
 	ReasonCode    string                 `protobuf:"bytes,23,opt,name=reason_code,json=reasonCode,proto3" json:"reason_code,omitempty"`          // identifies the reason for programs
 	ReasonMarks   string                 `protobuf:"bytes,24,opt,name=reason_marks,json=reasonMarks,proto3" json:"reason_marks,omitempty"`       // locates the parts of the reason that some users may not see
+	Unwritten     []string               `protobuf:"bytes,25,rep,name=unwritten,proto3" json:"unwritten,omitempty"`                              // those of the anonymous volumes that the node watches, and that nothing has written to
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1168,6 +1169,13 @@ func (x *InstanceStatus) GetReasonMarks() string {
 		return x.ReasonMarks
 	}
 	return ""
+}
+
+func (x *InstanceStatus) GetUnwritten() []string {
+	if x != nil {
+		return x.Unwritten
+	}
+	return nil
 }
 
 type ContainerStatus struct {
@@ -4837,7 +4845,7 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1a9\n" +
 	"\vSharesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xde\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfc\x05\n" +
 	"\x0eInstanceStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x10\n" +
 	"\x03app\x18\x02 \x01(\tR\x03app\x12\x18\n" +
@@ -4866,7 +4874,8 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\tanonymous\x18\x16 \x03(\tR\tanonymous\x12\x1f\n" +
 	"\vreason_code\x18\x17 \x01(\tR\n" +
 	"reasonCode\x12!\n" +
-	"\freason_marks\x18\x18 \x01(\tR\vreasonMarks\"\x89\x04\n" +
+	"\freason_marks\x18\x18 \x01(\tR\vreasonMarks\x12\x1c\n" +
+	"\tunwritten\x18\x19 \x03(\tR\tunwritten\"\x89\x04\n" +
 	"\x0fContainerStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +

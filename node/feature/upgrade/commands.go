@@ -117,10 +117,16 @@ func runStart(ctx context.Context, c op.Doer, f startFlags) (none op.Output, _ e
 		}
 	}
 	halted := running.State == upgradeplan.UpgradeStopped || running.State == upgradeplan.UpgradePaused
-	if f.DryRun || len(archs) == 0 && !halted {
-		return planPage(t, u), nil
+	page := planPage(t, u)
+	changes, err := failoverChanges(ctx, c)
+	if err != nil {
+		return none, err
 	}
-	t.Show(planPage(t, u))
+	page.Footer = append(page.Footer, changes...)
+	if f.DryRun || len(archs) == 0 && !halted {
+		return page, nil
+	}
+	t.Show(page)
 	for _, arch := range archs {
 		if err := t.Upload(paths[arch], u.Tarballs[arch].Digest, u.Tarballs[arch].Size); err != nil {
 			return none, fmt.Errorf("cannot upload release %s: %w", u.Version, err)

@@ -28,6 +28,7 @@ func (s *server) anonymousCopies() (list []VolumeCopy) {
 			NodeName: v.Node.Name,
 			UsedBy:   v.UsedBy,
 		}
+		c.Floating = !c.Old && !s.anonymous.HoldsData(v)
 		if v.Node.Lost() {
 			c.AsOf = new(v.Node.LostAt())
 		}
@@ -166,6 +167,48 @@ func (s *server) checkStillAnonymous(v anonymous.Volume) error {
 	return nil
 }
 
+// findToMove returns the volume by which a service moves with one of its anonymous volumes. That is a named one, which
+// takes all others along, or else a volume that stands for the anonymous ones.
+func (s *server) findToMove(p auth.Principal, v anonymous.Volume) (place.Volume, error) {
+	for _, named := range s.places.All() {
+		stays := named.Remote || named.Place.Definition.Floating
+		if named.App == v.App && slices.Contains(named.Services, v.Service) && !stays {
+			return s.find(p, named.Ref())
+		}
+	}
+	all := place.Volume{Data: place.AnonymousOf(v.App, v.Service), Place: v.Place()}
+	all.Name = strings.TrimPrefix(v.Ref(), v.App+"/")
+	return all, s.Cluster.MayReach(p, v.App)
+}
+
+// movedBefore answers the move of an old copy, which is what a repeated request names.
+func (s *server) movedBefore(v anonymous.Volume, r MoveRequest) (Moved, error) {
+	for _, current := range s.anonymous.All() {
+		atDestination := r.Node == current.Node.Name || r.Node == current.Node.ID
+		if atDestination && current.Slot == v.Slot && current.Target == v.Target && len(current.UsedBy) > 0 {
+			return Moved{Volumes: []string{current.Ref()}, From: current.Node.Name, To: current.Node.Name}, nil
+		}
+	}
+	return Moved{}, api.Conflictf("volume %s is an old copy", v.Ref()).
+		WithHint("`piccolo volume ls %s` names the current one; `piccolo volume restore` brings this one back", v.App)
+}
+
+// standsForAnonymous reports whether v is the result of findToMove for a service without named volumes.
+func standsForAnonymous(v place.Volume) bool { return v.Volume == "" && v.Path == "" }
+
+// anonymousOf returns the current anonymous volumes of the services of some volumes.
+func (s *server) anonymousOf(volumes []place.Volume) []anonymous.Volume {
+	return slices.DeleteFunc(s.anonymous.All(), func(v anonymous.Volume) bool {
+		return v.Old() || len(v.UsedBy) == 0 || !hasService(volumes, v.App, v.Service)
+	})
+}
+
+func hasService(volumes []place.Volume, app, service string) bool {
+	return slices.ContainsFunc(volumes, func(v place.Volume) bool {
+		return v.App == app && slices.Contains(v.Services, service)
+	})
+}
+
 // cargo is the anonymous volumes that go along when their services move.
 type cargo struct {
 	*server
@@ -179,18 +222,14 @@ func (s *server) anonymousCargo(
 	ctx context.Context, volumes []place.Volume, from, to topology.Node, need transfer.Space,
 ) (*cargo, error) {
 	c := &cargo{server: s}
-	moves := func(app, service string) bool {
-		return slices.ContainsFunc(volumes, func(v place.Volume) bool {
-			return v.App == app && slices.Contains(v.Services, service)
-		})
-	}
 	for _, i := range s.ReportOf(from.ID).Instances {
-		if err := anonymous.Supported(from); err != nil && len(i.Anonymous) > 0 && moves(i.App, i.Service) {
+		moves := hasService(volumes, i.App, i.Service)
+		if err := anonymous.Supported(from); err != nil && len(i.Anonymous) > 0 && moves {
 			return nil, fmt.Errorf("service %s/%s would lose %s: %w", i.App, i.Service, i.Anonymous[0], err)
 		}
 	}
-	for _, v := range s.anonymous.All() {
-		if v.Node.ID != from.ID || v.Old() || len(v.UsedBy) == 0 || !moves(v.App, v.Service) {
+	for _, v := range s.anonymousOf(volumes) {
+		if v.Node.ID != from.ID {
 			continue
 		}
 		u, err := transfer.On(s.Host, from.ID).Stat(ctx, v.Place())
@@ -215,6 +254,17 @@ func (s *server) anonymousCargo(
 	return c, there.CheckRoom("on node "+to.Name, need, transfer.Reserve)
 }
 
+// anonymousData returns the data whose Location lets the services of some volumes leave the node of their anonymous
+// volumes. Unless from is empty, it is limited to that node.
+func (s *server) anonymousData(volumes []place.Volume, from string) (data []workload.Data) {
+	for _, v := range s.anonymousOf(volumes) {
+		if from == "" || v.Node.ID == from {
+			data = append(data, place.AnonymousOf(v.App, v.Service))
+		}
+	}
+	return data
+}
+
 // carry copies the volumes, whose services must be stopped, and calls finish. If that fails, it deletes the copies.
 func (c *cargo) carry(ctx context.Context, to topology.Node, finish func() error) error {
 	passed, err := c.anonymous.Pass(ctx, c.volumes, to)
@@ -225,7 +275,10 @@ func (c *cargo) carry(ctx context.Context, to topology.Node, finish func() error
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), showTime)
 		defer cancel()
 		for _, v := range passed {
-			_ = c.anonymous.Remove(ctx, v) // otherwise it is listed as an old copy
+			l, _ := c.places.Location(workload.AnonymousKey(v.App, v.Service))
+			if l.Node != to.ID { // otherwise the service will start with this copy
+				_ = c.anonymous.Remove(ctx, v) // after an error it is listed as an old copy
+			}
 		}
 	}
 	return err
@@ -234,7 +287,9 @@ func (c *cargo) carry(ctx context.Context, to topology.Node, finish func() error
 // addTo adds the volumes to the result of a move.
 func (c *cargo) addTo(m *Moved) {
 	for _, v := range c.volumes {
-		m.Volumes = append(m.Volumes, v.Ref())
+		if !slices.Contains(m.Volumes, v.Ref()) {
+			m.Volumes = append(m.Volumes, v.Ref())
+		}
 	}
 	m.Bytes += c.bytes
 }

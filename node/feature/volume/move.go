@@ -61,11 +61,16 @@ var Move = op.Op[MoveRequest, Moved]{
 }
 
 func (s *server) move(ctx context.Context, p auth.Principal, r MoveRequest) (Moved, error) {
+	named, isAnonymous := s.anonymous.Find(r.Volume)
 	out, err := s.moveData(ctx, p, r)
 	if err != nil {
 		return out, err
 	}
-	s.places.AwaitStart(ctx, out.Volumes)
+	var further []place.Volume
+	if isAnonymous {
+		further = append(further, place.Volume{Data: place.AnonymousOf(named.App, named.Service)})
+	}
+	s.places.AwaitStart(ctx, out.Volumes, further...)
 	if cause := context.Cause(ctx); errors.Is(cause, op.ErrInterrupted) && Move.Repeatable(r) {
 		return out, cause // another master continues the wait
 	}
@@ -76,6 +81,11 @@ func (s *server) move(ctx context.Context, p auth.Principal, r MoveRequest) (Mov
 // moveData moves a volume together with those that must stay with it, and does not wait for the services to start.
 func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) (Moved, error) {
 	v, err := s.find(p, r.Volume)
+	if named, isAnonymous := s.anonymous.Find(r.Volume); isAnonymous && len(named.UsedBy) == 0 {
+		return s.movedBefore(named, r)
+	} else if isAnonymous {
+		v, err = s.findToMove(p, named)
+	}
 	if err != nil {
 		return Moved{}, err
 	}
@@ -103,13 +113,13 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 		if err := m.checkNoneAbandoned(); err != nil {
 			return out, err
 		}
-		return out, lock.Set(m.to.ID, m.data()...)
+		return out, lock.Set(m.to.ID, append(m.data(), m.anonymousData(m.volumes, "")...)...)
 	}
 
 	// An interrupted attempt may still be running on another master, and finish at any point of this one.
 	err = m.prepare(ctx, &out)
 	if err == nil && !m.arrived() {
-		err = m.run(ctx)
+		err = m.run(ctx, &out)
 	}
 	if err != nil && m.arrived() {
 		return out, nil
@@ -123,10 +133,9 @@ func (m *move) prepare(ctx context.Context, out *Moved) (err error) {
 	if out.Bytes, err = m.checkNodes(ctx); err != nil {
 		return err
 	}
-	if m.cargo, err = m.anonymousCargo(ctx, m.volumes, m.from, m.to, m.needs); err != nil {
+	if _, err = m.anonymousCargo(ctx, m.volumes, m.from, m.to, m.needs); err != nil {
 		return err
 	}
-	m.cargo.addTo(out)
 	return m.places.Prefetch(ctx, m.to.ID, m.keys(), m.Apps()...)
 }
 
@@ -184,7 +193,6 @@ type move struct {
 	// parts lists what to copy, and needs is the space that it takes.
 	parts []part
 	needs transfer.Space
-	cargo *cargo
 }
 
 type part struct {
@@ -320,6 +328,9 @@ func (m *move) checkNodes(ctx context.Context) (total int64, err error) {
 	from := transfer.On(m.Host, m.from.ID)
 	to := transfer.On(m.Host, m.to.ID)
 	for i, v := range m.volumes {
+		if standsForAnonymous(v) { // it goes as cargo
+			continue
+		}
 		// A path that is inside another one, or is listed twice, is copied only once.
 		contains := func(o place.Volume) bool {
 			return o.Place.Path != v.Place.Path && within(v.Place.Path, o.Place.Path)
@@ -380,7 +391,7 @@ func (m *move) checkReadOnly(ctx context.Context) error {
 
 // run stops the services, copies their volumes, and only then records the new location. After a failure at any point,
 // the services start again on the source.
-func (m *move) run(ctx context.Context) error {
+func (m *move) run(ctx context.Context, out *Moved) error {
 	op.Report(ctx, op.Progress{Text: "stopping the services"})
 	hold, err := m.places.Hold(ctx, "moving its data to "+m.to.Name, m.data()...)
 	if err != nil {
@@ -396,13 +407,19 @@ func (m *move) run(ctx context.Context) error {
 		return err
 	}
 	copyParts := func() error { return cmp.Or(m.copy(hold.Context()), m.checkDestination()) }
-	if err := m.cargo.carry(hold.Context(), m.to, copyParts); err != nil {
+	// A service may have written to an empty anonymous volume while it stopped.
+	cargo, err := m.anonymousCargo(hold.Context(), m.volumes, m.from, m.to, m.needs)
+	if err == nil {
+		err = cargo.carry(hold.Context(), m.to, copyParts)
+	}
+	if err != nil {
 		m.undo(ctx)
 		e := *api.Classify(err)
 		e.Message = fmt.Sprintf("cannot move to %s, so the services stay on %s: %s", m.to.Name, m.from.Name, e.Message)
 		return &e
 	}
-	return hold.Set(m.to.ID, m.data()...)
+	cargo.addTo(out)
+	return hold.Set(m.to.ID, append(m.data(), m.anonymousData(m.volumes, m.from.ID)...)...)
 }
 
 // checkDestination fails if a drain of the destination has begun during the move. The services could not start there.

@@ -84,17 +84,34 @@ func (s *server) moveProtected(ctx context.Context, v place.Volume, r MoveReques
 		c, err := s.anonymousCargo(ctx, m.volumes, from, to, transfer.Space{})
 		if err != nil {
 			return err
-		} else if len(c.volumes) == 0 {
+		}
+		anonymous := s.anonymousData(m.volumes, from.ID)
+		holdsData := slices.ContainsFunc(s.anonymousOf(m.volumes), s.anonymous.HoldsData)
+		if len(c.volumes) == 0 && !holdsData {
 			return switchOver()
 		}
-		c.addTo(&out)
 		op.Report(ctx, op.Progress{Text: "stopping the services"})
-		hold, err := s.places.Hold(ctx, "moving its data to "+to.Name, m.data()...)
+		hold, err := s.places.Hold(ctx, "moving its data to "+to.Name, append(m.data(), anonymous...)...)
 		if err != nil {
 			return err
 		}
 		defer hold.Release()
-		return c.carry(hold.Context(), to, switchOver)
+		if c, err = s.anonymousCargo(hold.Context(), m.volumes, from, to, transfer.Space{}); err != nil {
+			return err
+		}
+		c.addTo(&out)
+		return c.carry(hold.Context(), to, func() error {
+			if err := hold.Set(to.ID, anonymous...); err != nil {
+				return err
+			}
+			err := switchOver()
+			if now, _ := s.disks.Of(v.Key); err != nil && now.Writer == from.ID && now.Target == "" {
+				ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), showTime)
+				defer cancel()
+				_ = s.places.Set(ctx, from.ID, anonymous...) // otherwise the services wait for another move
+			}
+			return err
+		})
 	})
 	out.To = to.Name
 	return out, err
@@ -223,7 +240,7 @@ func RemovalWarning(ctx context.Context, c op.Doer, node string) (warning string
 	protected = map[string]bool{}
 	var onlyHere, histories, anonymous []string
 	for _, v := range list {
-		if v.Target != "" && v.NodeName == node {
+		if v.Target != "" && v.NodeName == node && !v.Floating {
 			anonymous = append(anonymous, v.Ref())
 		}
 		if v.Disk == nil {
@@ -252,7 +269,7 @@ func RemovalWarning(ctx context.Context, c op.Doer, node string) (warning string
 	}
 	if len(anonymous) > 0 {
 		warning += fmt.Sprintf(" Only this node has the anonymous volumes %s: "+
-			"to keep them, drain it and run `piccolo volume restore` first.", strings.Join(anonymous, ", "))
+			"to keep them, run `piccolo volume move` or `piccolo volume export` first.", strings.Join(anonymous, ", "))
 	}
 	return warning, protected
 }

@@ -33,8 +33,10 @@ type server struct {
 func Serve(h *feature.Host) { serve(h) }
 
 func serve(h *feature.Host) *server {
-	s := &server{Host: h, places: place.New(h), anonymous: anonymous.New(h)}
+	s := &server{Host: h, places: place.New(h)}
+	s.anonymous = anonymous.New(h, s.places)
 	s.disks = disk.New(h, s.places)
+	s.disks.Inherited = s.anonymous.Replaced
 	h.Admit(s.checkNamesFree)
 	s.adviseOnFullDisks()
 	h.APIHooks.StartEmpty = s.startEmpty
@@ -86,7 +88,7 @@ func (s *server) find(p auth.Principal, ref string) (place.Volume, error) {
 	v, err := s.places.Find(ref)
 	if _, ok := s.anonymous.Find(ref); ok && err != nil {
 		return v, api.Conflictf("volume %s is anonymous, so it does not support this operation", ref).
-			WithHint("it moves with its service's named volumes; to give it a name, mount a named volume at its path")
+			WithHint("to give it a name, mount a named volume at its path")
 	} else if err != nil {
 		return v, err
 	}

@@ -19,13 +19,22 @@ type FolderEvents struct {
 	file    *os.File
 	watched map[string]int // watch descriptors by path
 	reader  sync.WaitGroup
+	// also holds further events of directories.
+	also uint32
 
 	mu     sync.Mutex
 	newest int // the highest watch descriptor that Add has seen
 }
 
 // WatchFolders returns a watcher with no paths. Use Follow to add them.
-func WatchFolders() (*FolderEvents, error) {
+func WatchFolders() (*FolderEvents, error) { return watchFolders(make(chan struct{}, 1), 0) }
+
+// WatchWrites is like WatchFolders, but also reports writes to the files in a watched directory. c becomes C.
+func WatchWrites(c chan struct{}) (*FolderEvents, error) {
+	return watchFolders(c, unix.IN_MODIFY|unix.IN_CLOSE_WRITE)
+}
+
+func watchFolders(c chan struct{}, also uint32) (*FolderEvents, error) {
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
 		return nil, fmt.Errorf("watch directories: %w", err)
@@ -34,7 +43,8 @@ func WatchFolders() (*FolderEvents, error) {
 		fd:      fd,
 		file:    os.NewFile(uintptr(fd), "inotify"),
 		watched: map[string]int{},
-		C:       make(chan struct{}, 1),
+		also:    also,
+		C:       c,
 	}
 	e.reader.Go(func() {
 		buffer := make([]byte, 16<<10)
@@ -80,7 +90,7 @@ func (e *FolderEvents) Add(path string) bool {
 // watch returns the watch descriptor of a path, which is the same if it is watched already.
 func (e *FolderEvents) watch(path string) (int, error) {
 	const entries = unix.IN_CREATE | unix.IN_DELETE | unix.IN_MOVED_FROM | unix.IN_MOVED_TO
-	watch, err := unix.InotifyAddWatch(e.fd, path, entries|unix.IN_ONLYDIR)
+	watch, err := unix.InotifyAddWatch(e.fd, path, entries|e.also|unix.IN_ONLYDIR)
 	if errors.Is(err, unix.ENOTDIR) {
 		return unix.InotifyAddWatch(e.fd, path, unix.IN_CLOSE_WRITE)
 	}

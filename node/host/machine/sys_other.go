@@ -32,6 +32,9 @@ type FolderEvents struct{ C chan struct{} }
 func WatchFolders() (*FolderEvents, error) { return nil, errors.ErrUnsupported }
 func (*FolderEvents) Follow([]string) bool { return false }
 
+// WatchWrites is not supported.
+func WatchWrites(chan struct{}) (*FolderEvents, error) { return nil, errors.ErrUnsupported }
+
 // Add does nothing.
 func (*FolderEvents) Add(string) bool { return false }
 func (*FolderEvents) Close()          {}

@@ -157,6 +157,7 @@ func (m *Manager) tryPutApp(
 	if err != nil {
 		return app, false, err
 	}
+	app = m.withAdopted(app)
 	app.FileVersions = m.keptVersions(app)
 	if _, missing := app.WithFiles(m.fileVersion); len(missing) > 0 {
 		return app, false, topology.Invalidf("%s", workload.NotThere(app.Name, missing))
@@ -536,7 +537,7 @@ func (m *Manager) understood(app workload.App) error {
 // Adapt reduces an app to what this cluster's nodes can run, and returns notes for the user about the changes and its
 // data. If a node is too old for tmpfs options, they are dropped, as in the first release.
 func (m *Manager) Adapt(app workload.App) (workload.App, []string) {
-	app, notes := m.onNetwork(app)
+	app, notes := m.onNetwork(m.withAdopted(app))
 	notes = append(notes, m.dataNotes(app)...)
 	before, _ := m.currentRevision(app.Name) // zero for a new app
 	notes = slices.Concat(notes, before.LostRestrictions(app), before.LostProtections(app))

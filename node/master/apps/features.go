@@ -158,6 +158,9 @@ func (m *Manager) Users(key string) []string {
 }
 
 func mounts(i workload.Instance, key string) bool {
+	if key == workload.AnonymousKey(i.App, i.Service) {
+		return true
+	}
 	return slices.ContainsFunc(i.Spec.Mounts, func(m workload.Mount) bool { return m.DataKey(i.App, i.Volumes) == key })
 }
 

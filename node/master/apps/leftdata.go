@@ -82,7 +82,9 @@ func leaves(
 		}
 	}
 	volumes := workload.KeptVolumes(reports[n.ID].Volumes, revisions, planned)
-	return workload.Leaves(n, at.UTC(), volumes, planned, others)
+	left := workload.Leaves(n, at.UTC(), volumes, planned, others)
+	left.LeaveAnonymous(planned, reports[n.ID].Instances, revisions)
+	return left
 }
 
 // nodeVolumes returns the volumes of each cluster member.
@@ -140,7 +142,9 @@ func (m *Manager) withoutRelocated(s placement.Situation) []workload.LeftData {
 	for i := range out {
 		out[i].Volumes = maps.Clone(out[i].Volumes)
 		maps.DeleteFunc(out[i].Volumes, func(volume string, _ workload.LeftVolume) bool { return isRelocated(volume) })
-		out[i].Slots = slices.DeleteFunc(slices.Clone(out[i].Slots), hasAllPaths)
+		out[i].Slots = slices.DeleteFunc(slices.Clone(out[i].Slots), func(slot string) bool {
+			return hasAllPaths(slot) && len(out[i].Anonymous[slot]) == 0
+		})
 	}
 	return out
 }

@@ -8,6 +8,12 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
+// withAdopted returns the app with the adopted volumes that its services have now.
+func (m *Manager) withAdopted(app workload.App) workload.App {
+	before, _ := m.currentRevision(app.Name) // zero for a new app
+	return app.WithAdopted(before)
+}
+
 // dataNotes returns warnings about the data that the services of app would not have, or not keep, after its deploy.
 func (m *Manager) dataNotes(app workload.App) (notes []string) {
 	before, _ := m.currentRevision(app.Name) // zero for a new app
@@ -21,7 +27,9 @@ func (m *Manager) dataNotes(app workload.App) (notes []string) {
 			}
 			protected := app.ProtectsPath(s.Name, now.Target)
 			if now.Type == workload.MountVolume && now.Source+now.Scratch == "" && !protected {
-				notes = append(notes, workload.AnonymousNote(s.Name, now.Target))
+				if app.StaysWithAnonymous(s.Name, now.Target) {
+					notes = append(notes, workload.AnonymousNote(s.Name, now.Target))
+				}
 			} else if now.HoldsData() && !protected && slices.ContainsFunc(placed, anonymous) {
 				notes = append(notes, fmt.Sprintf("service %s starts without the files of its anonymous volume at %s: "+
 					"they are kept, and `piccolo volume ls %s` lists them for `volume export` and `volume import`",
@@ -34,6 +42,16 @@ func (m *Manager) dataNotes(app workload.App) (notes []string) {
 					s.Name, sourceOf(app, now), was, now.Target, app.Name)
 				notes = append(notes, note)
 			}
+		}
+	}
+	for _, i := range placed {
+		next := app.Service(i.Service)
+		if next != nil && (next.Replicas > 0 || next.Mode == workload.ModeGlobal) {
+			continue
+		}
+		for _, target := range before.Service(i.Service).AnonymousData(i) {
+			notes = append(notes, fmt.Sprintf("service %s ends, and no other gets its anonymous volume at %s: "+
+				"it is kept as an old copy, which `piccolo volume ls %s` lists", i.Service, target, app.Name))
 		}
 	}
 	if !hasPaths {

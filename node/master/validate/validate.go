@@ -344,6 +344,10 @@ func tidyInstances(r *workload.Report) {
 		for n, target := range i.Anonymous {
 			i.Anonymous[n] = tidy(target, maxString)
 		}
+		i.Unwritten = slices.Clone(i.Unwritten[:min(len(i.Unwritten), workload.MaxAnonymous)])
+		for n, target := range i.Unwritten {
+			i.Unwritten[n] = tidy(target, maxString)
+		}
 		i.Log = slices.Clone(i.Log[:min(len(i.Log), workload.MaxFailureLog)])
 		for l := range i.Log {
 			i.Log[l] = tidy(i.Log[l], workload.MaxFailureLine)

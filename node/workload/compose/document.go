@@ -114,7 +114,7 @@ func textNode(text string) *yaml.Node {
 // secrets and configs whose content differs follow them.
 func Diff(from, to workload.App) []workload.Difference {
 	from = from.Clone()
-	to = to.Clone()
+	to = to.WithAdopted(from).Clone()
 	for i := range from.Services {
 		old := &from.Services[i]
 		if now := to.Service(old.Name); now != nil && now.Spec.Image != old.Spec.Image {

@@ -319,6 +319,7 @@ func describeExtension(s, implied workload.Service) doc {
 		"rules":         s.Rules,
 		"autoscale":     s.Autoscale,
 		"priority":      s.Priority,
+		"disposable":    s.Disposable,
 		"secret_env":    variables,
 		"project_files": uploads,
 		"probes":        doc{"live": describeProbe(s.Spec.Live), "ready": describeProbe(s.Spec.Ready)},

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -98,6 +99,14 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "egress":
 		err := assign(&s.out.Spec.Egress, value)
 		return s.must(err == nil, `must be a list, such as ["192.168.1.20:502", "internet:443"]`, key)
+	case "disposable":
+		err := assign(&s.out.Disposable, value)
+		for i, target := range s.out.Disposable {
+			s.out.Disposable[i] = path.Clean(target)
+		}
+		relative := func(target string) bool { return !path.IsAbs(target) }
+		valid := err == nil && !slices.ContainsFunc(s.out.Disposable, relative)
+		return s.must(valid, "must be a list of paths in the container, such as [/var/cache]", key)
 	case "copies", "max_loss", "size", "history", "backup":
 		err := protect(&workload.Protection{}, key, value)
 		return s.must(err == nil, fmt.Sprint(err), key)
@@ -107,7 +116,7 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	return s.must(false,
 		"unknown key: use exclusive, move_after, offline, pin, beside, site, devices, metrics, logs, host, path, "+
 			"port, certificate, protocol, trusted_proxies, allow_from, basic_auth, rules, autoscale, priority, "+
-			"egress, probes, secret_env, copies, max_loss, size, history or backup", key)
+			"egress, probes, secret_env, disposable, copies, max_loss, size, history or backup", key)
 }
 
 // webSetting is like setting, for the keys that describe a website.

@@ -18,12 +18,18 @@ type located struct {
 	nodes []string
 	// disk is nil for plain data.
 	disk *Disk
+	// target is the path in the container of an anonymous volume, and targets lists all written ones of its instance.
+	target  string
+	targets []string
 }
 
 // floating reports whether the user has declared that the data's services may start without it.
 func (d located) floating() bool {
 	if d.disk != nil {
 		return false
+	}
+	if d.target != "" {
+		return !d.app.Service(d.Services[0]).KeepsAnonymous(d.target)
 	}
 	if d.Path == "" {
 		return d.app.Volumes[d.Name].Floating
@@ -69,6 +75,7 @@ func (c *Cluster) locateData() map[string][]located {
 			all[app.Name] = append(all[app.Name], d)
 		}
 	}
+	c.addAnonymous(all)
 	for n, disk := range c.Disks {
 		for key, name := range disk.Volumes {
 			if !slices.ContainsFunc(all[disk.App], func(d located) bool { return d.Key == key }) {
@@ -111,7 +118,7 @@ func (c *Cluster) keepers(d workload.Data) (nodes []string) {
 
 // dataFates returns the fates of the data on the lost nodes, sorted by name. services holds those of the services.
 func (s *scenario) dataFates(services map[string]ServiceFate) []DataFate {
-	list := s.anonymousFates()
+	list := []DataFate{}
 	for _, all := range s.data {
 		for _, d := range all {
 			losesCopy := d.disk != nil && slices.ContainsFunc(d.disk.Copies, s.loses)
@@ -209,20 +216,34 @@ func (s *scenario) failoverObstacle(d located, services map[string]ServiceFate) 
 	return Weakness{}
 }
 
-// anonymousFates returns the fates of the anonymous volumes on the lost nodes.
-func (s *scenario) anonymousFates() []DataFate {
-	list := []DataFate{}
-	for _, id := range s.lost {
-		for _, i := range s.board(id).Statuses {
-			for _, target := range i.Anonymous {
-				name := i.Service + ":" + target
-				list = append(list, DataFate{App: i.App, Name: name, Fate: Empty, Weakness: Weakness{
-					Cause:  NoCopy,
-					Reason: "it is an anonymous volume",
-					Remedy: Remedy{Text: "to keep the files, mount a named volume with copies at " + target},
-				}})
+// addAnonymous adds the anonymous volumes that may have been written to the data of each app.
+func (c *Cluster) addAnonymous(all map[string][]located) {
+	for _, b := range c.Boards {
+		for n := range b.Assigned {
+			i := &b.Assigned[n]
+			targets := b.Statuses[i.ID].MaybeWritten()
+			if len(targets) == 0 {
+				continue
+			}
+			app := c.standing(i.App)
+			if app == nil || app.Service(i.Service) == nil {
+				continue
+			}
+			for _, target := range targets {
+				data := workload.Data{App: i.App, Name: i.Service + ":" + target, Services: []string{i.Service}}
+				d := located{Data: data, app: app, nodes: []string{b.Node.ID}, target: target, targets: targets}
+				all[i.App] = append(all[i.App], d)
 			}
 		}
 	}
-	return list
+}
+
+// standing returns the revision that an app runs or is changing to, or nil if the app was removed.
+func (c *Cluster) standing(app string) *workload.App {
+	for n := range c.Targets {
+		if c.Targets[n].Record.Name == app {
+			return c.Targets[n].Standing()
+		}
+	}
+	return nil
 }

@@ -63,7 +63,7 @@ const (
 	Behind Fate = "behind"
 	// FromBackup means that a user must restore a backup.
 	FromBackup Fate = "backup"
-	// Empty means that the data is floating or anonymous, so that its service starts elsewhere without it.
+	// Empty means that the data is floating or disposable, so that its service starts elsewhere without it.
 	Empty Fate = "empty"
 	// Lost means that the data is lost with the node's card.
 	Lost Fate = "lost"

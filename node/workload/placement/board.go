@@ -147,7 +147,8 @@ func (p *planner) put(it *item, from *board, why string) {
 		if st := from.Statuses[it.ID]; it.Gate == workload.GateJob && st.Halted {
 			it.ServedUntil = st.Since
 		}
-		if empty := from.leftBehind(it.Instance); empty != "" {
+		carried := p.homeOfAnonymous(it.slot.service).Node != ""
+		if empty := from.leftBehind(it.Instance); empty != "" && !carried {
 			why += "; " + empty
 		}
 	}
@@ -157,7 +158,7 @@ func (p *planner) put(it *item, from *board, why string) {
 // leftBehind describes the anonymous volumes that an instance's slot loses by leaving b, or returns "".
 func (b *Board) leftBehind(i workload.Instance) string {
 	for _, old := range b.Assigned {
-		if targets := b.Statuses[old.ID].Anonymous; len(targets) > 0 && slotOf(old) == slotOf(i) {
+		if targets := b.Statuses[old.ID].MaybeWritten(); len(targets) > 0 && slotOf(old) == slotOf(i) {
 			if b.Node.Format < 4 {
 				return "it starts empty at " + andList(targets) + ", because anonymous volumes do not move"
 			}
@@ -228,7 +229,7 @@ func (it *item) bound() bool {
 }
 
 func (it *item) hasData() bool {
-	return it.homed || it.path != "" || len(it.Spec.HomeVolumes(it.Volumes)) > 0
+	return it.homed || it.path != "" || len(it.Spec.HomeVolumes(it.Volumes)) > 0 || len(it.anonymousData()) > 0
 }
 
 // findVolumes indexes the nodes that have, or will have, each named volume.

@@ -102,7 +102,7 @@ func (p *planner) boardOf(id string) *board {
 // overlap.
 func (p *planner) leave(sl *slot, it *item, b *budget) {
 	s := sl.service
-	if !s.stopsEverywhere() {
+	if !s.stopsEverywhere() && !it.mayGainData() {
 		if b.reserve(it, false) && !p.start(sl, it) {
 			b.busy--
 		}

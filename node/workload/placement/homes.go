@@ -50,6 +50,10 @@ func (p *planner) dataStateOf(
 	if len(p.Homes)+len(p.protected) == 0 {
 		return data
 	}
+	anonymous := p.homeOfAnonymous(s)
+	data.node = anonymous.Node
+	data.wait = anonymous.Wait
+	data.standby = slices.Clip(anonymous.Standby)
 	for _, m := range spec.Mounts {
 		key := m.DataKey(s.app.Record.Name, volumes)
 		h := p.Homes[key]

@@ -176,6 +176,8 @@ func TestUpdateStaysWithAnAnonymousVolume(t *testing.T) {
 		same(t, "during the update", s.on("shop", "db"), "1@board1")
 	}
 	same(t, "rollout", state(s, "shop"), workload.RolloutDone)
+	s.deploy(app("shop", service("db", "volume-2", 1, func(s *workload.Service) { s.Disposable = []string{"/data"} })))
+	s.turns(5)
 	same(t, "the drain warns", strings.Contains(s.situation().Drain("n-1")[0].Why, "starts empty at /data"), true)
 	s.lose("n-1")
 	var moves string

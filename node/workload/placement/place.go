@@ -43,7 +43,7 @@ func (p *planner) find(q request) (*board, workload.Text) {
 	if why := p.splitData(q, homes); why != "" {
 		return nil, workload.ReasonCannotMove.Say(why)
 	}
-	if why := cmp.Or(p.awaitsData(q), p.missingData(q, homes)); why != "" {
+	if why := cmp.Or(p.awaitsData(q), p.missingData(q, homes), p.missingAnonymous(q.slot)); why != "" {
 		return nil, workload.Say(why)
 	}
 	// Ranking is cheap and checking is not, and the first choice usually passes.
@@ -309,8 +309,8 @@ func (it *item) needsDevicesAlone() bool {
 // home is the location of one of an instance's named volumes or host paths. boards is empty if the volume does not
 // exist yet.
 type home struct {
-	// name is the volume's name, and path the host path. Both are empty if the instance is instead tied to the node by
-	// services that it reaches by name.
+	// name is the volume's name, and path the host path or a description of anonymous volumes. Both are empty if the
+	// instance is instead tied to the node by services that it reaches by name.
 	name, path string
 	boards     map[*board]bool
 	external   bool
@@ -383,6 +383,9 @@ func (p *planner) homes(q request) []home {
 				}
 			}
 		}
+		out = append(out, h)
+	}
+	if h, tied := p.anonymousHome(q.slot); tied {
 		out = append(out, h)
 	}
 	return p.pathHomes(q, out)

@@ -243,9 +243,9 @@ func (s Situation) Drain(node string) []DrainStep {
 			step.Why = b.leftBehind(i)
 		case !here, st.Completed, st.Halted && now.Stopped:
 			continue
-		case now.Stopped, bound[i.ID]: // the latter stops once the others have moved
+		case now.Stopped, bound[i.ID] != nil: // the latter stops once the others have moved
 			step.Action = DrainStops
-			step.Why = whyBound(i, b.Node)
+			step.Why = cmp.Or(bound[i.ID].whyAnonymous(), whyBound(i, b.Node))
 		case surplus[i.ID] == workload.RolloutUpdating:
 			continue
 		case surplus[i.ID] == workload.RolloutPaused:
@@ -276,15 +276,15 @@ func (s Situation) inMaintenance(node string) Situation {
 	return s
 }
 
-// bound returns the IDs of the instances that stop instead of moving when the node is drained.
-func (s Situation) bound(node string) map[string]bool {
-	ids := map[string]bool{}
+// bound returns the instances that stop instead of moving when the node is drained, by their IDs.
+func (s Situation) bound(node string) map[string]*item {
+	items := map[string]*item{}
 	for _, it := range s.plan().boardOf(node).items {
 		if it.immovable() {
-			ids[it.ID] = true
+			items[it.ID] = it
 		}
 	}
-	return ids
+	return items
 }
 
 // surplus returns the node's instances that only wait for the outcome of an update, as the update's state by their IDs.
@@ -358,6 +358,9 @@ func (s Situation) Stranded(name string, before workload.App) *Stranded {
 				old := before.Service(sv.name)
 				if why == "" || old != nil && forbids(old, &it.board.Node) == why {
 					continue
+				}
+				if targets := it.anonymousData(); len(targets) > 0 {
+					return &Stranded{Service: sv.name, Volume: "at " + targets[0], Node: it.board.Node, Why: why}
 				}
 				for _, m := range sv.mounts {
 					tiedToNode := it.path != "" && m.home == "" && it.board.Shares.Locate(m.path) == ""

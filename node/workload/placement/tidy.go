@@ -203,6 +203,8 @@ func (p *planner) compare(x, y *item) int {
 		return 1
 	}
 	return cmp.Or(
+		// A node that was cut off may return with a first write that the masters never heard of.
+		cmp.Compare(yes(len(x.anonymousData()) > 0), yes(len(y.anonymousData()) > 0)),
 		cmp.Compare(yes(x.serves()), yes(y.serves())),
 		cmp.Compare(stateRank(x.status.State), stateRank(y.status.State)),
 		p.compareAge(x, y),

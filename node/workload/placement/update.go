@@ -192,17 +192,7 @@ func collidesWithItself(s *workload.Service) bool {
 // hasAnonymousVolumes reports whether the instance has anonymous volumes. Its replacement gets them only on the
 // same node, and only after it has stopped.
 func (it *item) hasAnonymousVolumes() bool {
-	if it.known {
-		return len(it.status.Anonymous) > 0
-	}
-	// The node has not reported this instance yet. It inherits the volumes of the slot's previous one.
-	for _, previous := range it.board.Statuses {
-		sameSlot := previous.App == it.App && previous.Service == it.Service && previous.Slot == it.Slot
-		if sameSlot && len(previous.Anonymous) > 0 {
-			return true
-		}
-	}
-	return false
+	return len(it.withAnonymous()) > 0
 }
 
 // replace starts the slot's new instance, either alongside the old one or after stopping it.

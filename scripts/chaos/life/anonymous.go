@@ -18,16 +18,22 @@ func (u *user) rowsOf(v volume) string {
 	return must(u.site.Rows(filepath.Join(u.dir, u.name, "old.tar"))) + "\n"
 }
 
-// saveOldCopies reads the old copies on a board before it is removed.
-func (u *user) saveOldCopies(board string) {
-	for _, v := range u.oldAnonymous(func(v volume) bool { return v.NodeName == board }) {
-		before, _ := u.savedRows.LoadOrStore(v.App, "")
-		u.savedRows.Store(v.App, before.(string)+u.rowsOf(v))
+// dataRef returns the name of the database's volume. That of an anonymous one changes with each move.
+func (a *app) dataRef() string {
+	if hasData(a) {
+		return a.name + "/data"
 	}
+	for _, v := range a.volumes() {
+		if v.Target != "" && !v.Old {
+			return a.name + "/" + v.Volume
+		}
+	}
+	fail(dataStays, "no anonymous volume is listed")
+	return ""
 }
 
-// findRows checks that every row of an app with an anonymous volume is in the service or in a listed old copy. The user
-// then restores one of those copies or none, and deletes them all.
+// findRows checks that every row of an app with an anonymous volume is in the service or in a listed old copy, after
+// the app was removed and deployed again. The user then restores one of those copies or none, and deletes them all.
 func (a *app) findRows() {
 	if a.calm != nil {
 		<-a.calm
@@ -35,9 +41,6 @@ func (a *app) findRows() {
 	a.atRest(0)
 	rows, own := a.acknowledged(), func(v volume) bool { return v.App == a.name }
 	found := a.answer(a.Port, "rows") + "\n"
-	if saved, ok := a.savedRows.LoadAndDelete(a.name); ok {
-		found += saved.(string)
-	}
 	var last volume
 	var lastRows string
 	for _, v := range a.oldAnonymous(own) {

@@ -118,12 +118,12 @@ var appOperations = []appOperation{
 		f.Copies = !f.Copies
 		a.deploy(f)
 	}, true},
-	{"move the volume", 3, hasData, func(a *app) {
-		a.piccolo("volume move %s/data %s --yes", a.name, a.otherBoard())
+	{"move the volume", 3, nil, func(a *app) {
+		a.piccolo("volume move %s %s --yes", a.dataRef(), a.otherBoard())
 		a.isRunning()
 	}, true},
-	{"interrupt a move", 1, hasData, func(a *app) {
-		a.interrupt(fmt.Sprintf("volume move %s/data %s --yes", a.name, a.otherBoard()))
+	{"interrupt a move", 1, nil, func(a *app) {
+		a.interrupt(fmt.Sprintf("volume move %s %s --yes", a.dataRef(), a.otherBoard()))
 		a.check()
 	}, false},
 	{"back up", 2, hasData, (*app).backUp, true},

@@ -115,8 +115,7 @@ func (a *app) check() {
 	d := a.atRest(0)
 	a.mustAddRow(greenIsTrue)
 	rows := a.acknowledged()
-	mayHaveMoved := !hasData(a) && a.calm != nil // findRows follows
-	if lost := missing(rows, a.answer(a.Port, "rows")); len(lost) > 0 && !mayHaveMoved {
+	if lost := missing(rows, a.answer(a.Port, "rows")); len(lost) > 0 {
 		fail(dataStays, "%d of %d acknowledged rows are lost, from row %d to %d", len(lost), len(rows), lost[0], lost[len(lost)-1])
 	}
 	require(asExpected, poll(a.ctx, a.serviceLimit(), "the app runs what the user expects", func() error {
@@ -157,14 +156,6 @@ func (a *app) check() {
 	if n := len(a.history); n == 0 || a.history[n-1].number != d.Running {
 		a.history = append(a.history, revision{d.Running, a.want})
 	}
-}
-
-// checkAfterMove is like check for an app that may have left an anonymous volume behind.
-func (a *app) checkAfterMove() {
-	if !hasData(a) {
-		a.findRows()
-	}
-	a.check()
 }
 
 // rolledBack waits for the rollback of a revision after the given one, which must raise an alert.

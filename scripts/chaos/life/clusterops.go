@@ -132,7 +132,6 @@ func (u *user) replaceBoard() {
 	require(asExpected, u.Lab.Join(u.ctx, fresh, role))
 	u.active.Store(append(slices.DeleteFunc(slices.Clone(u.boards()), func(h *lab.Host) bool { return h == old }), fresh))
 	u.piccolo("node maintenance %s --yes --wait --move-volumes", old.Name)
-	u.saveOldCopies(old.Name)
 	u.piccolo("node rm %s --yes", old.Name)
 	require(harness, u.Lab.Do(u.ctx, "power-cut", old.Name))
 	u.piccolo("node ls")

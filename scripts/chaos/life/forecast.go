@@ -162,8 +162,7 @@ func (t *trial) observe(ref string, boards []string) outcome {
 	if a == nil {
 		return o
 	}
-	// On a starved machine, a false alarm may also take an anonymous volume from a service on another board.
-	o.isDatabase = o.service == "db" && (hasData(a) || slices.Contains(o.before, t.board))
+	o.isDatabase = o.service == "db"
 	if !o.works {
 		return o
 	}

@@ -53,10 +53,8 @@ type world struct {
 	forge  *forge
 	admin  user
 	apps   []*app
-	byName sync.Map // all apps of the run
-	// savedRows holds, by app, the rows of the old copies that were exported from removed boards.
-	savedRows sync.Map
-	active    atomic.Value // the []*lab.Host in the cluster, in a lab
+	byName sync.Map     // all apps of the run
+	active atomic.Value // the []*lab.Host in the cluster, in a lab
 	// disturbed is set while services may stop or move, and alerting while alerts have a cause.
 	disturbed, alerting atomic.Bool
 	// calm is closed when the operation on the cluster has ended. It is nil unless all operations overlap a disturbance.
@@ -122,7 +120,7 @@ func (w *world) live(end time.Time) {
 	for round := 0; w.total < w.Operations || w.Operations == 0 && time.Now().Before(end); round++ {
 		if round == 1 && !w.inLab() {
 			w.admin.correctClocks()
-			w.eachApp((*app).checkAfterMove)
+			w.eachApp((*app).check)
 		}
 		w.round()
 		w.Say("%d operations", w.total)
@@ -329,7 +327,7 @@ func (w *world) overlap(op clusterOperation, work func(*app)) {
 		a.resting.Store(true)
 	})
 	w.calm = nil
-	w.eachApp((*app).checkAfterMove)
+	w.eachApp((*app).check)
 	w.disturbed.Store(false)
 }
 
@@ -358,7 +356,7 @@ func (w *world) disturb(op clusterOperation) {
 			a.log("# once more")
 			next.(appOperation).do(a)
 		}
-		a.checkAfterMove()
+		a.check()
 	})
 	w.disturbed.Store(false)
 }

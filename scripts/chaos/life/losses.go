@@ -35,7 +35,7 @@ func (u *user) loseBoards() {
 		u.begin("lose a board")
 		u.loseBoard(u.anyBoard(0))
 		u.nodesReady()
-		u.eachApp((*app).checkAfterMove)
+		u.eachApp((*app).check)
 		u.Say("%d of %d losses", n+1, u.Losses)
 	}
 	u.piccolo("app rm %s --yes", crowdName)
@@ -59,8 +59,8 @@ func (a *app) rearrange() {
 	if hasData(a) && !a.backedUp {
 		a.backUp() // otherwise the first backup stops the database at any time
 	}
-	if hasData(a) && a.oneIn(3) {
-		a.piccolo("volume move %s/data %s --yes", a.name, a.otherBoard())
+	if a.oneIn(3) {
+		a.piccolo("volume move %s %s --yes", a.dataRef(), a.otherBoard())
 	}
 	a.check()
 }

@@ -131,6 +131,12 @@ func (f *following) change(ctx context.Context, ch feed.Change) error {
 	case f.status.Revision > f.want.Revision && strings.HasSuffix(f.status.By, auth.Parent("").String()):
 		// The parent cluster's revision was waiting for this change.
 		f.want.Revision = f.status.Revision
+	case f.status.Revision > f.want.Revision && f.status.By == workload.AdoptedBy:
+		// This change has worked, and the next revision extends its protection to anonymous volumes.
+		f.want.Revision = f.status.Revision
+		if v != workload.VerdictPending {
+			return errSettled
+		}
 	case f.status.Revision != f.want.Revision:
 		return &api.Error{
 			Kind:    api.KindConflict,

@@ -66,7 +66,8 @@ func (a *Commands) addAnonymousVolumeNotes(app api.AppDetail) {
 	}
 	for _, instance := range app.Instances {
 		for _, target := range instance.Anonymous {
-			if declaredByImage(app.Spec.Service(instance.Service), target) {
+			declared := declaredByImage(app.Spec.Service(instance.Service), target)
+			if declared && app.Spec.StaysWithAnonymous(instance.Service, target) {
 				r.note(workload.AnonymousNote(instance.Service, target))
 			}
 		}

@@ -170,8 +170,7 @@ func (a *Commands) VolumesOn(ctx context.Context, conn *client.HTTP, n topology.
 	var names, restores []string
 	for _, v := range volumes {
 		appVolumeHere := v.Node == n.ID && v.App != "" && !v.Old
-		independentOfNode := v.Target != "" || v.Floating
-		if appVolumeHere && !independentOfNode && !protected[v.Ref()] {
+		if appVolumeHere && !v.Floating && !protected[v.Ref()] {
 			names = append(names, v.Ref())
 		}
 	}

@@ -114,7 +114,8 @@ func (a *Commands) offerMoves(
 		stops := func(s placement.DrainStep) bool {
 			return s.Action == placement.DrainStops && slices.Contains(v.UsedBy, s.Instance)
 		}
-		if v.Node != n.ID || v.Target != "" || !slices.ContainsFunc(steps, stops) || slices.Contains(moved, v.Ref()) {
+		holdsNothing := v.Target != "" && v.Floating
+		if v.Node != n.ID || holdsNothing || !slices.ContainsFunc(steps, stops) || slices.Contains(moved, v.Ref()) {
 			continue
 		}
 		ref := display.Sanitize(v.Ref())

@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/podman/podmantest"
@@ -20,7 +21,7 @@ func TestMain(m *testing.M) { storetest.Main(m) }
 
 func TestNodeDeletesOnlyAbandonedTransfers(t *testing.T) {
 	var s *Service
-	c := featuretest.Start(t, func(h *feature.Host) { s = New(h) })
+	c := featuretest.Start(t, func(h *feature.Host) { s = New(h, place.New(h)) })
 	root := t.TempDir()
 	fake := podmantest.NewFake(t, "")
 	fake.KeepVolumesIn(root)

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
@@ -22,20 +23,19 @@ import (
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
-	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
 	// name identifies the feature in plans, reports and calls, and format is the first that has it.
 	name, format = "anonymous", 4
-	// keptEarlier is the number of old copies of one path that a node keeps in addition to the newest.
-	keptEarlier = 2
 	// maxReported limits a report. Further old copies appear when the user has deleted some.
 	maxReported = 200
 )
 
-// request asks a node to delete a volume, to expect one, or to pass volumes to the next containers of their slots.
+// request asks a node to delete a volume, to make it an old copy, to expect one, or to pass volumes to the next
+// containers of their slots.
 type request struct {
+	Leave  string                  `json:"leave,omitempty"`
 	Remove string                  `json:"remove,omitempty"`
 	Expect *runner.AnonymousVolume `json:"expect,omitempty"`
 	Next   runner.Anonymous        `json:"next,omitempty"`
@@ -52,11 +52,13 @@ type keeper struct {
 	deleting sync.Mutex
 	// expected holds the names of the incoming volumes whose master is still connected. deleting guards it.
 	expected map[string]bool
+	writes   writes
 }
 
 // ServeNode adds the part that runs on every node.
 func ServeNode(n *feature.Node) {
 	k := &keeper{Node: n, here: transfer.Here(n), changed: make(chan struct{}, 1), expected: map[string]bool{}}
+	k.writes = writes{seeds: map[string]string{}, suspected: make(chan struct{}, 1)}
 	k.protected.Store(&map[string][]string{})
 	n.Runner.SetKeeper(k)
 	n.OnPlan(name, func(part json.RawMessage) {
@@ -67,11 +69,15 @@ func ServeNode(n *feature.Node) {
 	n.Handle(name, k.handle)
 	k.report(n.Runner.Anonymous())
 	n.Go(k.run)
+	n.Go(k.watchWrites)
 }
 
 func (k *keeper) Protected(instance string) []string { return (*k.protected.Load())[instance] }
 
-func (k *keeper) VolumesChanged() { wake.Up(k.changed) }
+func (k *keeper) VolumesChanged() {
+	wake.Up(k.changed)
+	wake.Up(k.writes.suspected)
+}
 
 func (k *keeper) Enclosed(dir, sub string) bool { return transfer.Marked(dir, sub) }
 
@@ -115,6 +121,10 @@ func (k *keeper) handle(ctx context.Context, body json.RawMessage, s io.ReadWrit
 	}
 	k.deleting.Lock()
 	defer k.deleting.Unlock()
+	if r.Leave != "" {
+		leave := func(list runner.Anonymous) runner.Anonymous { return list.Leave(time.Now(), r.Leave) }
+		return k.Runner.ChangeAnonymous(leave)
+	}
 	if r.Remove != "" {
 		if k.Runner.Anonymous().Index(r.Remove) < 0 {
 			return api.NotFoundf("the volume has already been deleted")
@@ -207,7 +217,7 @@ func (k *keeper) report(list runner.Anonymous) {
 // prunable reports whether v is an old copy that no container is about to receive. Only such a volume may be pruned.
 func prunable(v runner.AnonymousVolume) bool { return v.Old() && !v.Next && !v.Incoming }
 
-// prune deletes the old copies that are empty or surplus, and returns the volumes that exist.
+// prune deletes the old copies that have no written files, and returns the volumes that exist.
 func (k *keeper) prune(ctx context.Context) runner.Anonymous {
 	k.deleting.Lock()
 	defer k.deleting.Unlock()
@@ -215,68 +225,19 @@ func (k *keeper) prune(ctx context.Context) runner.Anonymous {
 	if !slices.ContainsFunc(list, prunable) {
 		return list
 	}
-	volumes, err := k.Podman.Volumes(ctx)
+	dirs, err := k.directories(ctx)
 	if err != nil {
 		return list
 	}
-	dirs := map[string]string{}
-	for _, v := range volumes {
-		dirs[v.Name] = v.Mountpoint
-	}
-
-	// Delete the empty copies first, so that they do not count toward the limit.
 	list = slices.DeleteFunc(list, func(v runner.AnonymousVolume) bool {
-		if !prunable(v) || !isEmpty(dirs[v.Name]) {
+		if !prunable(v) || !holdsNothing(v, dirs[v.Name]) {
 			return false
 		}
 		err := k.remove(ctx, v.Name)
 		return err == nil
 	})
-
-	old := slices.DeleteFunc(slices.Clone(list), func(v runner.AnonymousVolume) bool { return !prunable(v) })
-	measure := func(v runner.AnonymousVolume) (int64, error) {
-		u, err := k.here.Stat(ctx, transfer.Place{Volume: v.Name})
-		return u.Bytes, err
-	}
-	for _, v := range surplus(old, measure) {
-		if err := k.remove(ctx, v.Name); err != nil {
-			k.Logger.Warn("cannot delete an old copy", "volume", v.Name, "error", err)
-			continue
-		}
-		delete(dirs, v.Name)
-		k.event(v, " had too many old copies, so the smallest, ", ref(v), ", was deleted")
-	}
 	// The record of a missing volume stays, because its disk may return.
 	return slices.DeleteFunc(list, func(v runner.AnonymousVolume) bool { return dirs[v.Name] == "" })
-}
-
-// surplus returns the old copies to delete. Each path of a slot keeps its newest and, of the others, the largest,
-// because repeated failovers leave nearly empty ones. Of two equal ones, it keeps the older. Unless all can be
-// measured, all stay.
-func surplus(old runner.Anonymous, measure func(runner.AnonymousVolume) (int64, error)) (doomed runner.Anonymous) {
-	paths := map[[2]string]runner.Anonymous{}
-	for _, v := range old {
-		key := [2]string{v.Slot, v.Target}
-		paths[key] = append(paths[key], v)
-	}
-	for _, copies := range paths {
-		earlier := copies[:len(copies)-1]
-		sizes := map[string]int64{}
-		if len(earlier) <= keptEarlier {
-			continue
-		}
-		for _, v := range earlier {
-			if size, err := measure(v); err == nil {
-				sizes[v.Name] = size
-			}
-		}
-		if len(sizes) == len(earlier) {
-			largestFirst := func(a, b runner.AnonymousVolume) int { return cmp.Compare(sizes[b.Name], sizes[a.Name]) }
-			lean.SortStableFunc(earlier, largestFirst)
-			doomed = append(doomed, earlier[keptEarlier:]...)
-		}
-	}
-	return doomed
 }
 
 func isEmpty(dir string) bool {

@@ -7,11 +7,14 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync/atomic"
 
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -32,11 +35,18 @@ func (v Volume) Ref() string { return ref(v.AnonymousVolume) }
 func (v Volume) Place() transfer.Place { return transfer.Place{Volume: v.Name} }
 
 // Service lists and copies anonymous volumes. It works on every master.
-type Service struct{ h *feature.Host }
+type Service struct {
+	h      *feature.Host
+	places *place.Service
+	// attempts holds the adoptions in progress, by Podman name. Only adopt replaces it.
+	attempts atomic.Pointer[map[string]attempt]
+}
 
 // New adds anonymous volumes to a node's control plane.
-func New(h *feature.Host) *Service {
-	s := &Service{h}
+func New(h *feature.Host, places *place.Service) *Service {
+	s := &Service{h: h, places: places}
+	s.attempts.Store(&map[string]attempt{})
+	h.Reconcile(s.adopt, master.ReportsChanged|master.AppsChanged|master.NodesChanged|master.PlansChanged)
 	h.PlanWith(name, s.plan)
 	h.AlertsAfter(workload.TroublePatience, s.alerts)
 	h.APIHooks.OldCopies = func() (refs []string) {
@@ -81,6 +91,37 @@ func (s *Service) plannedInstances(n topology.Node, slot string) (ids []string) 
 		}
 	}
 	return ids
+}
+
+// statusOf returns the reported status of the planned instance that has a volume.
+func (s *Service) statusOf(v Volume) (workload.InstanceStatus, bool) {
+	for _, i := range s.h.ReportOf(v.Node.ID).Instances {
+		if slices.Contains(v.UsedBy, i.ID) {
+			return i, true
+		}
+	}
+	return workload.InstanceStatus{}, false
+}
+
+// HoldsData reports whether a volume keeps its service on its node.
+func (s *Service) HoldsData(v Volume) bool {
+	instance, planned := s.statusOf(v)
+	if !planned {
+		return false
+	}
+	app, _ := s.h.Cluster.App(v.App) // zero if it was removed
+	return slices.Contains(app.Service(v.Service).AnonymousData(instance), v.Target)
+}
+
+// Replaced returns the volumes whose place some data takes in an app's services, and whose files it therefore gets.
+func (s *Service) Replaced(app workload.App, d workload.Data) []Volume {
+	return slices.DeleteFunc(s.All(), func(v Volume) bool {
+		if v.App != app.Name || !slices.Contains(d.Services, v.Service) || len(v.UsedBy) == 0 {
+			return true
+		}
+		m, _ := app.Service(v.Service).Spec.MountAt(v.Target)
+		return m.Source != d.Source()
+	})
 }
 
 // Find returns the volume with a name on the command line.
@@ -144,7 +185,7 @@ func (s *Service) plan(instances map[string][]workload.Instance) func(node strin
 	}
 }
 
-// alerts returns one alert for each anonymous volume that is below protected data, but not part of it.
+// alerts returns one alert for each anonymous volume of a protected service that lacks that protection.
 func (s *Service) alerts() (list []workload.Alert) {
 	for _, app := range s.h.Apps() {
 		if len(app.Protections) == 0 {
@@ -154,13 +195,24 @@ func (s *Service) alerts() (list []workload.Alert) {
 			for _, target := range i.Anonymous {
 				id := app.Name + "/" + i.Service + ":" + target
 				sameAlert := func(a workload.Alert) bool { return a.ID == id }
-				if !app.ProtectsPath(i.Service, target) || slices.ContainsFunc(list, sameAlert) {
+				if slices.ContainsFunc(list, sameAlert) {
+					continue
+				}
+				written := i.State != workload.StateLost && !slices.Contains(i.Unwritten, target)
+				if written && needsAdoption(app, app.Service(i.Service), target) {
+					why, hint := s.whyNotAdopted(app, i, target)
+					list = append(list, unprotected(id, i, target, "its other data", why, hint))
+				}
+				if !app.ProtectsPath(i.Service, target) {
 					continue
 				}
 				service := *app.Service(i.Service)
 				above, _ := service.Spec.DataAbove(target)
 				// It is not mounted, or has an alert already.
 				if above.Target == target || i.State == workload.StateLost {
+					continue
+				}
+				if slices.Contains(service.Disposable, target) {
 					continue
 				}
 
@@ -176,16 +228,19 @@ func (s *Service) alerts() (list []workload.Alert) {
 						hint = "fix that, for example with a larger size, then " + hint
 					}
 				}
-				list = append(list, workload.Alert{
-					ID: id, Kind: "VolumeUnprotected", App: app.Name, Severity: workload.SeverityWarning, Hint: hint,
-					Message: fmt.Sprintf("service %s/%s keeps %s in an anonymous volume, "+
-						"which the protection of %s does not cover: %s",
-						app.Name, i.Service, target, above.Target, why),
-				})
+				list = append(list, unprotected(id, i, target, above.Target, why, hint))
 			}
 		}
 	}
 	return list
+}
+
+func unprotected(id string, i workload.InstanceStatus, target, protected, why, hint string) workload.Alert {
+	return workload.Alert{
+		ID: id, Kind: "VolumeUnprotected", App: i.App, Severity: workload.SeverityWarning, Hint: hint,
+		Message: fmt.Sprintf("service %s/%s keeps %s in an anonymous volume, "+
+			"which the protection of %s does not cover: %s", i.App, i.Service, target, protected, why),
+	}
 }
 
 // Remove deletes a volume. The node refuses while a container has it.
@@ -212,6 +267,7 @@ func (s *Service) Pass(ctx context.Context, volumes []Volume, to topology.Node) 
 			v.Node = to
 			v.AnonymousVolume = runner.AnonymousVolume{
 				Name: hex.EncodeToString(id), Slot: v.Slot, Target: v.Target, Left: s.h.Now(),
+				Seed: v.Seed, Written: v.Written,
 			}
 			announcement, err := s.announce(ctx, v)
 			if err != nil {

@@ -246,6 +246,11 @@ func newID() string { return strings.ToLower(rand.Text()[:12]) }
 // It fails if several nodes have some, because only the writer can copy files to the disk.
 func (s *Service) findPlainData(ctx context.Context, g group) (dataNode string, data transfer.Space, err error) {
 	for _, d := range g.newData() {
+		inherited, err := s.measureInherited(ctx, g.app, d)
+		if err != nil {
+			return "", data, err
+		}
+		data = data.Plus(inherited)
 		node, err := s.plainDataNode(g.app, d)
 		if err != nil {
 			return "", data, err
@@ -272,13 +277,31 @@ func (s *Service) findPlainData(ctx context.Context, g group) (dataNode string, 
 	return dataNode, data, nil
 }
 
+// measureInherited returns the space that new data needs for the files of the anonymous volumes that it replaces.
+func (s *Service) measureInherited(
+	ctx context.Context, app workload.App, d workload.Data,
+) (total transfer.Space, err error) {
+	if s.Inherited == nil {
+		return total, nil
+	}
+	for _, v := range s.Inherited(app, d) {
+		u, err := transfer.On(s.h, v.Node.ID).Stat(ctx, v.Place())
+		if err != nil {
+			return total, s.temporaryIfReattaching(v.Node.ID, err)
+		}
+		total = total.Plus(u.Needs())
+	}
+	return total, nil
+}
+
 // anonymousVolumeNode returns the ID of a node on which one of the group's services has an anonymous volume that
 // belongs on the disk, or "". Only the writer can copy it there.
 func (s *Service) anonymousVolumeNode(g group) string {
 	for _, i := range s.h.Status().Placed(g.app.Name) {
-		belongs := func(target string) bool { return g.app.ProtectsPath(i.Service, target) }
+		below := func(target string) bool { return g.app.ProtectsPath(i.Service, target) }
+		belongs := slices.ContainsFunc(i.Anonymous, below) || len(g.app.Service(i.Service).AnonymousData(i)) > 0
 		inGroup := i.State != workload.StateLost && slices.Contains(g.services, i.Service)
-		if inGroup && slices.ContainsFunc(i.Anonymous, belongs) {
+		if inGroup && belongs {
 			return i.Node
 		}
 	}

@@ -186,7 +186,13 @@ func (p *pass) provisionGroup(g group) {
 		p.try(g.app, g.label(), "grow", func() error { return p.grow(r) })
 	}
 
-	if to := p.hostPathNode(g, r); to != "" && r.Target == "" {
+	to := p.hostPathNode(g, r)
+	if anchor, anchored := p.anonymousDataNode(g); anchored && anchor.ID == r.Writer {
+		return // also during a drain
+	} else if anchored && anchor.Status == topology.StatusReady {
+		to = anchor.ID
+	}
+	if to != "" && r.Target == "" {
 		p.try(g.app, g.label(), "move", func() error { return p.edit(r.ID, func(r *Record) { r.Target = to }) })
 		return
 	}

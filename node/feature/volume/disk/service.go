@@ -12,6 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/anonymous"
 	"piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/feature/volume/place"
@@ -25,6 +26,9 @@ import (
 
 // Service keeps the records of the disks. Its methods work on every master.
 type Service struct {
+	// Inherited returns the anonymous volumes whose files some new data gets. Package volume sets it.
+	Inherited func(workload.App, workload.Data) []anonymous.Volume
+
 	h       *feature.Host
 	places  *place.Service
 	records *records.Set[Record]

@@ -107,8 +107,9 @@ func (s *Service) AwaitUnused(ctx context.Context, key string) {
 }
 
 // AwaitStart waits until the services of the named volumes are ready again, unless the user has stopped them. If they
-// fail or take minutes, it reports that as progress: the work on the volumes has succeeded regardless.
-func (s *Service) AwaitStart(ctx context.Context, refs []string) {
+// fail or take minutes, it reports that as progress: the work on the volumes has succeeded regardless. It also waits
+// for the services of further volumes that no app defines.
+func (s *Service) AwaitStart(ctx context.Context, refs []string, further ...Volume) {
 	var waiting []workload.InstanceStatus
 	await(ctx, startTimeout, "starting the services", func() bool {
 		waiting = nil
@@ -116,6 +117,9 @@ func (s *Service) AwaitStart(ctx context.Context, refs []string) {
 			if v, err := s.Find(ref); err == nil {
 				waiting = append(waiting, s.unready(v)...)
 			}
+		}
+		for _, v := range further {
+			waiting = append(waiting, s.unready(v)...)
 		}
 		return !slices.ContainsFunc(waiting, s.mayBecomeReady)
 	})

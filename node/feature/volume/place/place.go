@@ -103,6 +103,7 @@ func New(h *feature.Host) *Service {
 	h.Homes(s.downloadHomes)
 	h.Plan(notesName, s.plan)
 	h.Reconcile(s.recoverLocations, master.ReportsChanged|master.NodesChanged|master.EpochChanged, s.locations)
+	h.Reconcile(s.forgetArrived, master.ReportsChanged|master.PlansChanged|master.NodesChanged, s.locations, s.holds)
 	h.Admit(s.admit)
 	return s
 }

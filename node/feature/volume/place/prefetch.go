@@ -63,7 +63,8 @@ func (s *Service) pull(ctx context.Context, node string, keys []string, app work
 		mounts := func(d workload.Data) bool {
 			return slices.Contains(keys, d.Key) && slices.Contains(d.Services, service.Name)
 		}
-		if !slices.ContainsFunc(data, mounts) || service.Replicas == 0 || record.Stops(service.Name) {
+		moves := slices.ContainsFunc(data, mounts) || mounts(AnonymousOf(app.Name, service.Name))
+		if !moves || service.Replicas == 0 || record.Stops(service.Name) {
 			continue
 		}
 		text := fmt.Sprintf("pulling the image of %s/%s on %s", app.Name, service.Name, n.Name)
