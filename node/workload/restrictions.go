@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -37,6 +38,50 @@ func (a App) LostRestrictions(next App) (lost []string) {
 	}
 	slices.Sort(lost)
 	return slices.Compact(lost)
+}
+
+// WithRestrictionsOf returns a with the settings of other's websites that a lacks or widens, and with their passwords.
+// It reports whether there are any. It does not modify a.
+func (a App) WithRestrictionsOf(other App) (_ App, changed bool) {
+	for i, s := range a.Services {
+		if s.Web == nil {
+			continue
+		}
+		w := *s.Web
+		if same := other.Service(s.Name); same != nil {
+			w = w.restrictedLike(same.Web)
+		}
+		w = w.restrictedLike(other.website(w.Host + w.Path))
+		if w != *s.Web {
+			a.Services = slices.Clone(a.Services)
+			a.Services[i].Web = &w
+			changed = true
+		}
+	}
+	return a, changed
+}
+
+// restrictedLike returns w with the restrictions of other, which may be nil.
+func (w Web) restrictedLike(other *Web) Web {
+	if other == nil || !other.Restricted() {
+		return w
+	}
+	w.Access.Port = w.Target()
+	w.Port = 0
+	w.Access.BasicAuth = cmp.Or(other.Access.BasicAuth, w.Access.BasicAuth)
+	list := other.Access.AllowFrom
+	if list == "" {
+		return w
+	}
+	wider := w.Access.AllowFrom == "" || widens(list, w.Access.AllowFrom)
+	if wider {
+		w.Access.AllowFrom = list
+	}
+	// Without its trusted proxies, a list would admit every client of a proxy that it contains.
+	if wider || widens(other.TrustedProxies, w.TrustedProxies) {
+		w.TrustedProxies = other.TrustedProxies
+	}
+	return w
 }
 
 // LostProtections describes the copies and backups that a has and next does not, and how to get them back. It omits

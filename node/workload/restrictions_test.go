@@ -54,3 +54,33 @@ func TestProbesUseTheWebsitesName(t *testing.T) {
 		t.Error("HTTPS does not require format 4")
 	}
 }
+
+func TestStricterSettingsOfAWebsiteAreKept(t *testing.T) {
+	limited := func(users, clients, proxies string) Web {
+		return Web{Host: "shop", TrustedProxies: proxies, Access: WebAccess{Port: 80, BasicAuth: users, AllowFrom: clients}}
+	}
+	open := Web{Host: "shop", Port: 80}
+	const lan, one = "10.0.0.0/24", "10.0.0.7"
+	for name, c := range map[string]struct{ good, failed, want Web }{
+		"no restriction":    {open, open, open},
+		"added":             {open, limited("users", lan, one), limited("users", lan, one)},
+		"removed":           {limited("users", lan, ""), open, limited("users", lan, "")},
+		"new passwords":     {limited("old", "", ""), limited("new", "", ""), limited("new", "", "")},
+		"narrowed":          {limited("", lan, ""), limited("", one, ""), limited("", one, "")},
+		"widened":           {limited("", one, ""), limited("", lan, one), limited("", one, "")},
+		"fewer proxies":     {limited("", lan, lan), limited("", lan, one), limited("", lan, one)},
+		"another mechanism": {limited("users", "", ""), limited("", lan, ""), limited("users", lan, "")},
+	} {
+		for _, service := range []string{"web", "renamed"} {
+			good := App{Revision: 1, Services: []Service{{Name: "web", Web: new(c.good)}}}
+			failed := App{Revision: 2, Services: []Service{{Name: service, Web: new(c.failed)}}}
+			got, changed := good.WithRestrictionsOf(failed)
+			if w := *got.Services[0].Web; w != c.want || changed != (c.want != c.good) || *good.Services[0].Web != c.good {
+				t.Errorf("%s: got %+v (changed: %t), want %+v", name, w, changed, c.want)
+			}
+			if lost := failed.LostRestrictions(got); len(lost) > 0 {
+				t.Errorf("%s: still loses %q", name, lost)
+			}
+		}
+	}
+}

@@ -243,6 +243,9 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	decided := situation.Schedule()
+	if err := o.steerRollbacks(ctx, situation.Targets, decided.Rollouts); err != nil {
+		return 0, err
+	}
 	s.progress = decided.Progress
 	network, err := o.network(ctx, situation, decided.Plans)
 	if err != nil {
