@@ -90,7 +90,7 @@ func (s *Service) mayReach(p auth.Principal, name string) error {
 }
 
 // mayEndSource checks that p may make an app stop following its source, and returns a note if it has one. The source's
-// secret would no longer be in use, and so be within an operator's reach.
+// secret would no longer be in use, and it is not reserved while a master of release 1.0 remains.
 func (s *Service) mayEndSource(ctx context.Context, p auth.Principal, app string) (notes []string, err error) {
 	if p.Confined() {
 		if err := s.fresh(ctx); err != nil {
@@ -417,6 +417,9 @@ func (u usage) mayOwnFile(p auth.Principal, kind workload.FileKind, f workload.F
 			}
 			return forbidden(p, "%s %s is used by %s", kind, f.Name, user)
 		}
+	}
+	if f.Reserved {
+		return forbidden(p, "secret %s holds credentials that Piccolo itself has used", f.Name)
 	}
 	return nil
 }

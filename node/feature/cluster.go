@@ -41,6 +41,13 @@ func (h *Host) PlanWith(name string, plan apps.PlanHook) {
 	}
 }
 
+// Replan causes a schedule, which a change of an Unplanned record does not.
+func (h *Host) Replan() {
+	if h.master != nil {
+		h.master.Apps().Replan()
+	}
+}
+
 // Admit lets a feature refuse a deploy, dry run, scaling or rollback before anything changes.
 func (h *Host) Admit(check func(workload.App) error) {
 	if h.master != nil {

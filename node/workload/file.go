@@ -49,6 +49,9 @@ type File struct {
 	// Project means that a secret holds files of App's project, and is not one that the user has declared. It is set
 	// only in API responses.
 	Project bool `json:"project,omitempty"`
+	// Reserved means that Piccolo itself uses the secret or has used it, so only administrators may use, change or
+	// remove it. The leader sets it.
+	Reserved bool `json:"reserved,omitempty"`
 	// Content is never returned for a secret.
 	Content []byte `json:"content,omitempty"`
 }

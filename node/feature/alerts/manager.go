@@ -47,7 +47,10 @@ func Serve(h *feature.Host) {
 		Limit:     1,
 		Unplanned: true,
 	})
-	m.config.Watch(m.reconfigured.send)
+	m.config.Watch(func() {
+		m.reconfigured.send()
+		h.Replan() // a schedule reserves the secrets of the channels
+	})
 	h.RulesChanged = m.reconfigured.send
 	// An outbox is deleted with its channel, so it needs no limit.
 	outboxKind := records.Kind{Prefix: "notices", Tag: "notices", Noun: "notification", Format: 1}

@@ -131,6 +131,7 @@ func (m *Manager) PutFile(
 		Bytes:     len(content),
 		CreatedAt: m.opts.Now().UTC(),
 		By:        by,
+		Reserved:  have.Value.Reserved,
 		Content:   content,
 	}
 	if !exists {

@@ -300,6 +300,7 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	return again, errors.Join(
 		o.keepPaths(ctx, decided.Paths, pathsSeen),
 		o.keepRollouts(ctx, situation.Targets, decided.Rollouts),
+		o.reserveSecrets(ctx, config, situation.Targets),
 	)
 }
 

@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/feature/rules/action"
 	"piccolo.io/piccolo/node/feature/volume"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 )
@@ -269,4 +270,46 @@ func TestFetchedProjectDoesNotUndoRollback(t *testing.T) {
 	r.sync("", 3)
 	commit("3")
 	r.sync("revision 4", 4)
+}
+
+func TestSecretOfASourceStaysReserved(t *testing.T) {
+	r, ctx := start(t), t.Context()
+	r.commit("", "")
+	_, err := r.follow(auth.RoleAdmin)
+	r.Must(err)
+	runtest.Until(t, "the leader has reserved the secret", func() bool {
+		f, _ := r.Master.Apps().File(workload.KindSecret, "token")
+		return f.Reserved
+	})
+	app := r.Master.Apps().Standing()[0].Clone()
+	_, err = api.RemoveApp.Call(ctx, r.As(auth.RoleAdmin), "shop")
+	r.Must(err)
+	replace := api.FileRequest{Name: "token", File: api.FileContent{Content: []byte("y")}}
+	_, err = api.PutSecret.Call(ctx, r.As(auth.RoleAdmin), replace)
+	r.Must(err)
+
+	const refusal = "credentials that Piccolo itself has used"
+	mount := func(secret string) error {
+		app.Services[0].Spec.Secrets = []workload.SecretUse{{Name: secret, Target: "/secret", Mode: 0o444}}
+		_, err := api.DeployApp.Call(ctx, r.As(auth.RoleOperator), api.DeployRequest{Name: "shop", App: app})
+		return err
+	}
+	r.WantError(mount("token"), api.KindDenied, refusal)
+	_, err = api.PutSecret.Call(ctx, r.As(auth.RoleOperator), replace)
+	r.WantError(err, api.KindDenied, refusal)
+	r.Must(mount("other"))
+}
+
+func TestCommitKeepsOnlyTheVariablesThatItUses(t *testing.T) {
+	r := start(t)
+	const file = "services: {web: {image: 'localhost/web:1', user: $WHO}}"
+	content := tarOf(t, "ops/shop/compose.yaml", file, "ops/shop/.env", "WHO=www\nOTHER=hidden\n")
+	r.content.Store(&content)
+	_, err := r.follow(auth.RoleAdmin)
+	r.Must(err)
+	project, err := r.Master.Apps().Project(t.Context(), r.Master.Apps().Standing()[0])
+	r.Must(err)
+	if got, want := project.File(".env").Text, "WHO=www\n"; got != want {
+		t.Errorf(".env = %q, want %q", got, want)
+	}
 }
