@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/appcmd"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/feature/forecast"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 )
@@ -102,6 +103,22 @@ func TestLocalImageGetsHint(t *testing.T) {
 			t.Errorf("CheckLocalOnly(%+v) = %v, want nil", i, err)
 		}
 	}
+}
+
+func TestDryRunFailsForAnImageThatOnlyThisMachineHas(t *testing.T) {
+	podmanScript(t, imageFile(t))
+	b, _ := benchWith(t, forecast.Serve)
+	b.env["DOCKER_HOST"] = "unix://" + filepath.Join(b.dir, "none.sock")
+	dryRun := func(service string) string {
+		b.write("shop/compose.yaml", "name: shop\nservices: {web: "+service+"}")
+		return "deploy --dry-run " + filepath.Join(b.dir, "shop")
+	}
+	b.expect(dryRun("{image: 'app:1'}"), 3, "web/1", "image app:1 exists only on this machine: run `piccolo image push app:1`")
+	b.expect(dryRun("{image: 'app:1'}")+" --push", 0, "web/1", "image app:1 would be pushed to the cluster first")
+	b.expect(dryRun("{image: 'pulled:1'}"), 0, "web/1", "cannot resolve pulled:1 in a registry")
+	b.expect(dryRun("{image: 'pulled:1', pull_policy: never}"), 3, "web/1", "image pulled:1 exists only on this machine")
+	b.expect("image push app:1", 0, "app:1", "")
+	b.expect(dryRun("{image: 'app:1'}"), 0, "web/1", "")
 }
 
 func TestChangedBuildArgumentChangesPodmansCacheKeys(t *testing.T) {

@@ -245,6 +245,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 		Registries: d.registries.Hosts,
 		Logger:     d.opts.Logger,
 		Origin:     images.Origin{Config: podmanConfig, Proxy: d.opts.RegistryProxy},
+		Report:     func(name string, value any) { d.features.Report(name, value) },
 	})
 	if err != nil {
 		return err

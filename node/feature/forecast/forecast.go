@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/node/workload/loss"
 	"piccolo.io/piccolo/topology"
 )
@@ -66,6 +67,8 @@ type server struct {
 func Serve(h *feature.Host) {
 	s := &server{h: h, images: newImageSurvey(h)}
 	op.Handle(h.Router, Get, s.get)
+	resolve := func(ctx context.Context, r imageref.Ref) (workload.Image, error) { return h.Images().Resolve(ctx, r) }
+	op.Handle(h.Router, UnavailableImages, imageFinder{s.images, resolve}.unavailable)
 	h.Forecast = s.current
 	h.APIHooks.Forecast = s.addToStatus
 	h.APIHooks.DeployWarnings = s.deployWarnings
@@ -82,7 +85,7 @@ func (s *server) facts() (loss.Cluster, error) {
 		return loss.Cluster{}, api.Unavailablef("cannot make a forecast: %v", err)
 	}
 	situation.Now = time.Time{} // it only dates records, and would make equal facts differ
-	c := loss.Cluster{Situation: situation, Addresses: s.h.Addresses(), MissingImages: s.images.missing()}
+	c := loss.Cluster{Situation: situation, Addresses: s.h.Addresses(), MissingImages: s.missingImages()}
 	s.h.DescribeData(&c)
 	return c, nil
 }

@@ -11,11 +11,13 @@ import (
 	"sync"
 
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/images/distribution"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/imageref"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"
 )
@@ -141,7 +143,7 @@ func (s *imageSurvey) refresh(ctx context.Context) {
 	}
 }
 
-// missing returns loss.Cluster.MissingImages.
+// missing returns the local images that the nodes lack, by node ID.
 func (s *imageSurvey) missing() map[string][]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,4 +154,36 @@ func (s *imageSurvey) missing() map[string][]string {
 		}
 	}
 	return images
+}
+
+// missingImages returns loss.Cluster.MissingImages. Besides the local images, it has those that DNS needs: a node that
+// has not pulled them in advance may be unable to look up their registry.
+func (s *server) missingImages() map[string][]string {
+	missing := s.images.missing()
+	needed := s.dnsImages()
+	if len(needed) == 0 {
+		return missing
+	}
+	for _, n := range s.h.Cluster.Nodes() {
+		for _, image := range distribution.MissingStandby(s.h, n.ID) {
+			if slices.Contains(needed, image) {
+				missing[n.ID] = append(slices.Clip(missing[n.ID]), image)
+			}
+		}
+	}
+	return missing
+}
+
+// dnsImages returns the images that DNS needs, except those that the masters provide.
+func (s *server) dnsImages() (images []string) {
+	for _, app := range s.h.Apps() {
+		for _, name := range placement.NeededForDNS(&app) {
+			images = append(images, app.Service(name).Spec.Images()...)
+		}
+	}
+	return slices.DeleteFunc(images, func(image string) bool {
+		ref, _ := imageref.Parse(image)
+		stored, found := s.h.Images().Image(ref)
+		return found && stored.Registry == ""
+	})
 }

@@ -20,7 +20,8 @@ type Cluster struct {
 	// BackupTargets holds the name of the node that has each target's directory, or "" for a server.
 	BackupTargets map[string]string
 	Addresses     []workload.ClusterAddress
-	// MissingImages lists the images that a node neither has nor can get, by node ID.
+	// MissingImages lists the images that a node neither has nor can get, by node ID. A registry's image is listed only
+	// if DNS needs it; see placement.NeededForDNS.
 	MissingImages map[string][]string
 }
 

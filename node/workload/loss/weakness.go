@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
@@ -203,6 +204,13 @@ func (s *scenario) protect(d located) Remedy {
 
 // unplaced returns why no remaining node runs a service that is free to move.
 func (s *scenario) unplaced(o placement.Outcome) Weakness {
+	isLocal := o.Service.Spec.PullPolicy == workload.PullNever || strings.HasPrefix(o.Image, "localhost/")
+	if o.Image != "" && !isLocal { // see Cluster.MissingImages
+		reason := "no node that could run it has the image " + imageref.DisplayName(o.Image) +
+			", and a pull may need the DNS server that is lost"
+		advice := "wait for the other nodes to pull the image, or read why they cannot in `journalctl -u piccolo`"
+		return Weakness{Cause: NoImage, Reason: reason, Remedy: Remedy{Text: advice}}
+	}
 	if o.Image != "" {
 		remedy := run("piccolo image push " + o.Image)
 		holder := s.board(o.Before[0]).Node

@@ -219,18 +219,7 @@ func (p *planner) reserveStandby(a *app) {
 			if s.count[b.index] == 0 && b.Node.ID != data.node {
 				b.reserve(s.def.Spec.Reservations.Memory)
 			}
-			for _, image := range s.def.Spec.Images() {
-				spec := workload.ContainerSpec{
-					Image:      image,
-					Platform:   s.def.Spec.Platform,
-					PullPolicy: s.def.Spec.PullPolicy,
-				}
-				p.out.Standby[b.Node.ID] = append(p.out.Standby[b.Node.ID], workload.Instance{
-					App:     a.Record.Name,
-					Service: s.name,
-					Spec:    spec,
-				})
-			}
+			p.listStandby(b, a, &s.def)
 		}
 	}
 }

@@ -131,3 +131,14 @@ func (q request) cannotGetImage(b *board, image int) bool {
 	}
 	return image == imageFailed || slices.ContainsFunc(q.slot.items, func(it *item) bool { return it.board == b })
 }
+
+// listStandby makes b keep the images of a service of a.
+func (p *planner) listStandby(b *board, a *app, def *workload.Service) {
+	for _, image := range def.Spec.Images() {
+		p.out.Standby[b.Node.ID] = append(p.out.Standby[b.Node.ID], workload.Instance{
+			App:     a.Record.Name,
+			Service: def.Name,
+			Spec:    workload.ContainerSpec{Image: image, Platform: def.Spec.Platform, PullPolicy: def.Spec.PullPolicy},
+		})
+	}
+}

@@ -37,6 +37,7 @@ func (s Situation) plan() *planner {
 	}
 	for _, a := range p.apps {
 		p.finish(a)
+		p.prepareDNSFailover(a)
 	}
 	p.findHandovers()
 	p.keepPaths()

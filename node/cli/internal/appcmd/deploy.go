@@ -106,7 +106,10 @@ func (a *Commands) deploy(c *ucli.Context, conn *client.HTTP, files []string) er
 	edits := deploy.EditsOf(a.kept.Project, read, deliveries)
 	if c.Bool("dry-run") {
 		a.addDryRunNotes(read)
-		return a.tryDeploy(c, conn, read, deliveries, edits)
+		if err := a.tryDeploy(c, conn, read, deliveries, edits); err != nil {
+			return err
+		}
+		return a.checkLocalImages(c.Context, conn, read, c.Bool("push"))
 	}
 	a.baseline = readBaseline(c.Context, conn, read.App.Name, edits)
 	if err := makeDirs(read.Dirs); err != nil {
@@ -135,8 +138,7 @@ func (a *Commands) deploy(c *ucli.Context, conn *client.HTTP, files []string) er
 	a.rememberDeploy(c.Context, conn, read, d)
 	for _, image := range d.Loose {
 		if a.engineWith(c.Context, image) != nil {
-			a.remarks.warn("cannot resolve " + image + " in a registry, but it exists on this machine; " +
-				"run `piccolo deploy --push` to push it to the cluster")
+			a.remarks.warn(unresolvedLocalImage(image))
 			continue
 		}
 		a.remarks.note(deploy.LooseNote(image))

@@ -284,14 +284,8 @@ func (a *Commands) CheckLocalOnly(ctx context.Context, d api.Deployment, i workl
 		return nil
 	}
 	unknown := slices.Contains(d.Loose, i.Image) || strings.HasPrefix(i.Image, "localhost/")
-	if !unknown || !notFetched(i.Why().Code) {
+	if !unknown || !notFetched(i.Why().Code) || !a.builtHere(ctx, i.Image) {
 		return nil
 	}
-	builtImage := func(e imagecmd.Engine) bool { return e.Built(ctx, i.Image) }
-	if !slices.ContainsFunc(imagecmd.Engines(a.Session), builtImage) {
-		return nil
-	}
-	return api.NotFoundf("image %s exists only on this machine: run `piccolo image push %s`",
-		display.Sanitize(i.Image), display.Sanitize(i.Image)).
-		WithHint("run `piccolo deploy --push` to push and deploy in one step")
+	return localOnlyError(i.Image)
 }

@@ -67,6 +67,8 @@ type Options struct {
 	Registries func(imageref.Ref) []string
 	// Origin reaches the registries. Its Login is not used.
 	Origin images.Origin
+	// Report is feature.Node.Report.
+	Report func(name string, value any)
 	Logger *slog.Logger
 }
 

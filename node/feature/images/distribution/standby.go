@@ -2,11 +2,15 @@ package distribution
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
@@ -22,23 +26,68 @@ const (
 	planTimeout = 10 * time.Second
 )
 
-// FetchStandby pulls the images of the services that the node may have to take over, until ctx is done.
+// StandbyReport names the part of a node's report that lists the standby images which the node lacks.
+const StandbyReport = "missing-standby-images"
+
+// MissingStandby returns the standby images that a node has yet to pull. Nodes of format 5 and older report none.
+func MissingStandby(h *feature.Host, node string) []string {
+	images, _ := feature.Reported[[]string](h, node, StandbyReport)
+	return images
+}
+
+// FetchStandby keeps the images of the services that the node may have to take over in Podman, until ctx is done.
 func (k *Images) FetchStandby(ctx context.Context) error {
-	for delay := standbyAgain; ; {
-		var again <-chan time.Time
-		if k.pullStandby(ctx) {
+	for delay := standbyAgain; ctx.Err() == nil; {
+		k.mu.Lock()
+		images := k.standby
+		k.mu.Unlock()
+		if k.keepStandby(ctx, images) {
 			delay = standbyAgain
-		} else {
-			again = time.After(delay)
-			delay = min(2*delay, time.Hour)
+			continue
 		}
+		// A failed pull may itself change Podman's storage, so only a new plan cuts this delay short.
 		select {
 		case <-k.standbyChanged:
-		case <-again:
+		case <-time.After(delay):
 		case <-ctx.Done():
-			return nil
+		}
+		delay = min(2*delay, time.Hour)
+	}
+	return nil
+}
+
+// keepStandby pulls the images, and returns false if that fails. Otherwise it waits until the plan's standby images
+// change, or those in Podman do, as after `podman image prune`.
+func (k *Images) keepStandby(ctx context.Context, images map[string]string) bool {
+	var storageChanged <-chan struct{}
+	if len(images) > 0 {
+		events, err := machine.WatchFolders()
+		if err != nil {
+			k.opts.Logger.Warn("cannot watch Podman's images; a removed standby image is not noticed", "error", err)
+		} else {
+			defer events.Close()
+			events.Follow(imageDirs(k.opts.PodmanRoot))
+			storageChanged = events.C
 		}
 	}
+	if !k.pullStandby(ctx, images) {
+		return false
+	}
+	select {
+	case <-k.standbyChanged:
+	case <-storageChanged:
+	case <-ctx.Done():
+	}
+	return true
+}
+
+// imageDirs returns the directory in which Podman lists its images, which is named after the storage driver. Until
+// Podman has created it, the result is its parent.
+func imageDirs(podmanRoot string) []string {
+	if dirs, _ := filepath.Glob(filepath.Join(podmanRoot, "*-images")); len(dirs) > 0 {
+		return dirs
+	}
+	return []string{podmanRoot}
 }
 
 // setStandby records the images of a plan's standby services.
@@ -57,11 +106,17 @@ func (k *Images) setStandby(services []workload.Instance) {
 	}
 }
 
-// pullStandby reports whether all standby images are present.
-func (k *Images) pullStandby(ctx context.Context) bool {
-	k.mu.Lock()
-	images := k.standby
-	k.mu.Unlock()
+// pullStandby reports whether all the images are present in the end. It keeps the node's StandbyReport current.
+func (k *Images) pullStandby(ctx context.Context, images map[string]string) bool {
+	missing := map[string]bool{}
+	report := func() { k.opts.Report(StandbyReport, slices.Sorted(maps.Keys(missing))) }
+	for ref := range images {
+		if _, err := k.local.Image(ctx, ref); errors.Is(err, podman.ErrImageNotFound) {
+			missing[ref] = true
+		}
+	}
+	report()
+
 	complete := true
 	for ref, platform := range images {
 		err := k.pullInTurn(ctx, ref, podman.PullOptions{Policy: podman.PullMissing, Platform: platform})
@@ -69,6 +124,10 @@ func (k *Images) pullStandby(ctx context.Context) bool {
 			k.opts.Logger.Warn("cannot pull the image of a service that may move to this node",
 				"image", ref, "error", err)
 			complete = false
+		}
+		if err == nil && missing[ref] {
+			delete(missing, ref)
+			report()
 		}
 	}
 	return complete
