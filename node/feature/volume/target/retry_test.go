@@ -153,6 +153,23 @@ func TestSFTPServerLosesWrites(t *testing.T) {
 	wantError(t, open(t, c).Put(t.Context(), "a", bytes.NewReader(make([]byte, 3*replaySize))), "lost a part of the file")
 }
 
+func TestMissingSFTPDirectorySuggestsTheHome(t *testing.T) {
+	home := t.TempDir()
+	must(t, os.Mkdir(home+"/piccolo-backups", 0o700))
+	c, _ := serveSFTP(t, "/piccolo-backups", func(channel ssh.Channel) {
+		s, _ := sftp.NewServer(channel, sftp.WithServerWorkingDirectory(home))
+		s.Serve()
+	})
+	_, err := Open(t.Context(), c)
+	if err == nil || !strings.HasSuffix(err.Error(), "use the path /~/piccolo-backups") {
+		t.Fatalf("got %v, want an error that names the path in the home", err)
+	}
+	c.URL = strings.Replace(c.URL, "/piccolo-backups", "/~/piccolo-backups", 1)
+	must(t, open(t, c).Put(t.Context(), "a", strings.NewReader("text")))
+	_, err = os.Stat(home + "/piccolo-backups/a")
+	must(t, err)
+}
+
 func TestSFTPWithoutPosixRename(t *testing.T) {
 	must(t, sftp.SetSFTPExtensions())
 	defer sftp.SetSFTPExtensions("hardlink@openssh.com", "posix-rename@openssh.com", "statvfs@openssh.com")

@@ -81,8 +81,11 @@ func (s *server) connection() (_ *sftp.Client, err error) {
 		return nil, fmt.Errorf("cannot start SFTP on %s: %w", s.url.Host, err)
 	}
 	if _, err := c.Stat(s.root); err != nil { // not wrapped, because callers take fs.ErrNotExist for a missing object
-		return nil, fmt.Errorf("cannot use directory %s on %s (%v): create it, or mount its disk",
-			s.root, s.url.Host, err)
+		advice := "create it, or mount its disk"
+		if path.IsAbs(s.root) {
+			advice += "; if it is in the user's home, as on a storage box, use the path /~" + s.root
+		}
+		return nil, fmt.Errorf("cannot use directory %s on %s (%v): %s", s.root, s.url.Host, err, advice)
 	}
 	// Keep the connection from timing out while the caller has nothing to send. This uses SFTP rather than SSH, so that
 	// the connection does time out if the server hangs on its disk.
