@@ -70,10 +70,21 @@ func OOMKills(root string) uint64 {
 	return n
 }
 
+// Freezer returns the file under root that freezes the processes of a running container, or "" if it has none.
+func Freezer(root string, c Container) string {
+	g := cgroupOf(root, c)
+	if g.freezerV1 != "" {
+		return g.freezerV1 + "/freezer.state"
+	} else if g.unified != "" {
+		return g.unified + "/cgroup.freeze"
+	}
+	return ""
+}
+
 const cgroupSample = 250 * time.Millisecond
 
 // cgroup holds the cgroup directories of a container: one for cgroup v2, or one per controller for v1.
-type cgroup struct{ unified, cpuacct, memoryV1 string }
+type cgroup struct{ unified, cpuacct, memoryV1, freezerV1 string }
 
 func cgroupOf(root string, c Container) (g cgroup) {
 	text, _ := os.ReadFile(filepath.Join(root, "proc", strconv.Itoa(c.PID), "cgroup")) // on error, g stays empty
@@ -91,6 +102,8 @@ func cgroupOf(root string, c Container) (g cgroup) {
 			g.unified = dir
 		case part[1] == "memory":
 			g.memoryV1 = dir
+		case part[1] == "freezer":
+			g.freezerV1 = dir
 		case strings.Contains(part[1], "cpuacct"):
 			g.cpuacct = dir
 		}

@@ -1,8 +1,10 @@
 package podman
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 )
 
@@ -32,5 +34,21 @@ func TestCgroupStatsReadsV1AndV2(t *testing.T) {
 	}
 	if got, ok := CgroupStats(t.Context(), root, []Container{{ID: "cc", PID: 1}}); ok {
 		t.Errorf("the process is another container's by now: %+v", got)
+	}
+}
+
+func TestFreezerIsThatOfTheWholeContainer(t *testing.T) {
+	for groups, want := range map[string]string{
+		"0::/machine.slice/libpod-abc.scope/container\n":        "/sys/fs/cgroup/machine.slice/libpod-abc.scope/cgroup.freeze",
+		"6:freezer:/libpod_parent/libpod-abc\n0::/libpod-abc\n": "/sys/fs/cgroup/freezer/libpod_parent/libpod-abc/freezer.state",
+		"0::/system.slice/another.service\n":                    "",
+	} {
+		root := t.TempDir()
+		if err := errors.Join(os.MkdirAll(root+"/proc/7", 0o700), os.WriteFile(root+"/proc/7/cgroup", []byte(groups), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.TrimPrefix(Freezer(root, Container{ID: "abc", PID: 7}), root); got != want {
+			t.Errorf("%q: got %q, want %q", groups, got, want)
+		}
 	}
 }

@@ -82,6 +82,8 @@ type Container struct {
 	Volumes []string `json:"volumes,omitempty"`
 	// VolumeAt holds the same names by mount target.
 	VolumeAt map[string]string `json:"volume_at,omitempty"`
+	// Writable lists the host paths of the volumes and bind mounts that the container can write to.
+	Writable []string `json:"-"`
 	// LogFile is the path of the log, if its driver uses a file.
 	LogFile string `json:"-"`
 	// Networks lists the networks of a container with its own network namespace, sorted.
@@ -314,6 +316,8 @@ type inspected struct {
 		Type   MountType `json:"Type"`
 		Name   string    `json:"Name"`
 		Target string    `json:"Destination"`
+		Source string    `json:"Source"`
+		RW     bool      `json:"RW"`
 	} `json:"Mounts"`
 	NetworkSettings struct {
 		Ports map[string][]struct {
@@ -359,6 +363,9 @@ func decodeInspect(body []byte) (Container, error) {
 		c.ExitCode = in.State.ExitCode
 	}
 	for _, m := range in.Mounts {
+		if m.RW && strings.HasPrefix(m.Source, "/") {
+			c.Writable = append(c.Writable, m.Source)
+		}
 		if m.Type == MountVolume {
 			if c.VolumeAt == nil {
 				c.VolumeAt = map[string]string{}
@@ -368,6 +375,7 @@ func decodeInspect(body []byte) (Container, error) {
 		}
 	}
 	slices.Sort(c.Volumes)
+	slices.Sort(c.Writable)
 	if in.HostConfig.NetworkMode == "bridge" {
 		c.Networks = slices.Sorted(maps.Keys(in.NetworkSettings.Networks))
 		c.NetNS = in.NetworkSettings.SandboxKey

@@ -201,6 +201,7 @@ func (a *Agent) exec(ctx context.Context, c *stream.Conn, r streamproto.ExecRequ
 		})
 	}
 	o.Stderr = &startFailure{Writer: o.Stderr}
+	a.work.AwaitResume(ctx, r.Container)
 	return a.opts.Streams.Exec(ctx, r.Container, o)
 }
 

@@ -496,6 +496,9 @@ func (f *Fake) wireInspect(id string) any {
 	for target, name := range c.VolumeAt {
 		mounts = append(mounts, map[string]string{"Type": "volume", "Name": name, "Destination": target})
 	}
+	for _, path := range c.Writable {
+		mounts = append(mounts, map[string]any{"Type": "bind", "Source": path, "RW": true})
+	}
 	var entrypoint any = []string{"/app"}
 	if f.old() {
 		entrypoint = "/app"

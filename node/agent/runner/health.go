@@ -183,6 +183,8 @@ func (w *Runner) checkDue(u *unit, p *probe, c *workload.HealthCheck) bool {
 	first := u.runsSince + time.Duration(c.Interval)
 	earlyCommand := func() bool { return !p.passed && !c.Dials() && w.now < first }
 	switch {
+	case w.checksSuspended(u):
+		p.stop()
 	case p.cancelCheck != nil:
 	case p.next == 0:
 		p.next = due(c, false, u.runsSince, w.now, w.minCheckInterval(u))
@@ -251,6 +253,8 @@ func (w *Runner) check(
 			}
 			p.stop()
 			switch {
+			case w.checksSuspended(u):
+				return // it is repeated after the pause
 			case errors.Is(f.err, podman.ErrNotFound), errors.Is(f.err, podman.ErrNotRunning):
 				u.uncertain = true
 			case f.err != nil:

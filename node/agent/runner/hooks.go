@@ -213,6 +213,7 @@ func (w *Runner) preStop(u *unit) func(ctx context.Context, grace time.Duration)
 
 // execHook runs a hook in a container. It returns why the hook failed, or noReason, and any error of Podman or ctx.
 func (w *Runner) execHook(ctx context.Context, container, name string, h workload.Hook) (workload.Text, error) {
+	w.AwaitResume(ctx, container)
 	var out lastOutput
 	code, err := w.opts.Podman.Exec(ctx, container, podman.ExecOptions{
 		Command:    h.Command,

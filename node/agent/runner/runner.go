@@ -143,6 +143,7 @@ type Runner struct {
 	shares                workload.Shares
 	networkNames          []string
 	unfinished, completed []string
+	pauses                []*pause
 
 	// The remaining fields belong to the main loop.
 	units   map[string]*unit
@@ -422,6 +423,7 @@ func (w *Runner) step() {
 			} else {
 				w.observeDirectly(u)
 			}
+			w.interruptPause(u)
 			w.killOverdue(u)
 		}
 	}

@@ -145,6 +145,7 @@ func (b *board) exec(ctx context.Context, r workload.Rule, statuses []workload.I
 	}
 	c := podman.Container{ID: statuses[at].Container, PID: statuses[at].PID}
 	timeout := time.Duration(r.Timeout)
+	b.Runner.AwaitResume(ctx, c.ID)
 	result, err := b.Checker.RunAs(ctx, c, r.User, r.Command, timeout)
 	run := workload.RuleRun{ExitCode: result.ExitCode}
 	if result.Output != "" {
