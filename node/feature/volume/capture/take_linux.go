@@ -1,0 +1,111 @@
+package capture
+
+import (
+	"cmp"
+	"context"
+	"hash/maphash"
+	"os"
+	"time"
+
+	"piccolo.io/piccolo/node/host/wake"
+)
+
+const (
+	// maxLiveScans limits the scans before the pause, and maxPauses the attempts to pause all writers.
+	maxLiveScans, maxPauses = 5, 2
+	// tick is longer than a tick of a file system that stores fractions of a second.
+	tick = 50 * time.Millisecond
+	// quietTime is longer than the tick of FAT. It is also the time for which a recently changed file is watched, so
+	// that most busy files are recognized before they are read.
+	quietTime = 2100 * time.Millisecond
+	recently  = time.Minute
+)
+
+// Volume is a directory or a single file.
+type Volume struct {
+	Dir *os.File
+	// Name is "." for Dir itself, or "./FILE" for a file in it.
+	Name string
+	Sink Sink
+}
+
+// Options configures Take.
+type Options struct {
+	// Pause returns once no container can write to the volumes. It may be called again, for containers that have
+	// started since. The caller of Take ends the pause.
+	Pause func() error
+	// AlwaysPause calls Pause even if nothing changes.
+	AlwaysPause bool
+	// Progress is called for each file and each read. It is optional.
+	Progress func()
+
+	// quietTime replaces the constant in tests.
+	quietTime time.Duration
+}
+
+// Take passes one state of all volumes to their sinks. consistent is false if files changed even during the pause. The
+// sinks then have every file, but not from one instant.
+func Take(ctx context.Context, volumes []Volume, o Options) (consistent bool, err error) {
+	if o.Progress == nil {
+		o.Progress = func() {}
+	}
+	o.quietTime = cmp.Or(o.quietTime, quietTime)
+	t := &taking{ctx: ctx, Options: o, seed: maphash.MakeSeed()}
+	for _, v := range volumes {
+		t.volumes = append(t.volumes, newVolume(v))
+	}
+
+	if consistent, err = t.takeLive(); err != nil || consistent && !o.AlwaysPause {
+		return consistent, err
+	}
+	for range maxPauses {
+		if err := o.Pause(); err != nil {
+			return false, err
+		}
+		for _, m := range []mode{takeAll, takeNothing} {
+			if found, err := t.scan(m); err != nil || !found.difference {
+				return err == nil, err
+			}
+		}
+	}
+	return false, nil
+}
+
+// taking is a call of Take.
+type taking struct {
+	Options
+	ctx     context.Context
+	seed    maphash.Seed
+	volumes []*volume
+}
+
+// takeLive takes the files that do not change, and reports whether those are all.
+func (t *taking) takeLive() (complete bool, err error) {
+	for range maxLiveScans - 1 {
+		found, err := t.scan(takeSteady)
+		if err != nil || !found.difference {
+			return err == nil, err
+		}
+		onlyBusyFilesLeft := !found.taken && found.wait == 0
+		if onlyBusyFilesLeft {
+			return false, nil
+		}
+		if found.wait > 0 && !wake.Sleep(t.ctx, found.wait) {
+			return false, context.Cause(t.ctx)
+		}
+	}
+	found, err := t.scan(takeNothing)
+	return err == nil && !found.difference, err
+}
+
+// scan visits all files of all volumes.
+func (t *taking) scan(m mode) (findings, error) {
+	var found findings
+	for _, v := range t.volumes {
+		s := &scan{taking: t, volume: v, mode: m, findings: &found}
+		if err := s.visit(&directory{file: v.Dir, announced: true}, &v.root); err != nil {
+			return found, err
+		}
+	}
+	return found, context.Cause(t.ctx) // the pause may have ended with the context
+}

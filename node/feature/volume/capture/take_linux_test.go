@@ -1,0 +1,200 @@
+package capture
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+func must(t testing.TB, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// rig takes the state of directories. It keeps the content of their files as "INDEX/NAME".
+type rig struct {
+	t       *testing.T
+	dirs    []string
+	files   map[string]string
+	reads   map[string]int
+	pauses  int
+	options Options
+	// afterRead is called when the content of a file has been read before the pause.
+	afterRead func(name string)
+}
+
+func newRig(t *testing.T, dirs ...string) *rig {
+	t.Parallel()
+	r := &rig{t: t, dirs: dirs, files: map[string]string{}, reads: map[string]int{}, afterRead: func(string) {}}
+	r.options = Options{quietTime: tick, Pause: func() error { r.pauses++; return nil }}
+	return r
+}
+
+func (r *rig) path(name string) string { return filepath.Join(r.dirs[name[0]-'0'], name[2:]) }
+
+func (r *rig) write(name, text string) { must(r.t, os.WriteFile(r.path(name), []byte(text), 0o600)) }
+
+func (r *rig) take() (consistent bool) {
+	var volumes []Volume
+	for i, dir := range r.dirs {
+		f, err := os.Open(dir)
+		must(r.t, err)
+		defer f.Close()
+		volumes = append(volumes, Volume{Dir: f, Name: ".", Sink: func(c Change) error { return r.apply(i, c) }})
+	}
+	consistent, err := Take(r.t.Context(), volumes, r.options)
+	must(r.t, err)
+	return consistent
+}
+
+func (r *rig) apply(volume int, c Change) error {
+	name := fmt.Sprint(volume, c.Name[1:])
+	delete(r.files, name)
+	if c.SameAs != "" {
+		r.files[name] = r.files[fmt.Sprint(volume, c.SameAs[1:])]
+	}
+	if c.Content == nil {
+		return nil
+	}
+	content, err := io.ReadAll(c.Content)
+	r.files[name] = string(bytes.TrimRight(content, "\x00"))
+	r.reads[name]++
+	if r.pauses == 0 {
+		r.afterRead(name)
+	}
+	return err
+}
+
+// want takes the state, and compares it and the number of pauses.
+func (r *rig) want(pauses int, files map[string]string) {
+	r.t.Helper()
+	if consistent := r.take(); !consistent || r.pauses != pauses || !maps.Equal(r.files, files) {
+		r.t.Errorf("got %q, consistent = %t after %d pauses; want %q after %d", r.files, consistent, r.pauses, files, pauses)
+	}
+}
+
+// mapFile maps a page of a new file for writing, and closes the file.
+func (r *rig) mapFile(name, text string) []byte {
+	r.write(name, string(make([]byte, os.Getpagesize())))
+	f, err := os.OpenFile(r.path(name), os.O_RDWR, 0)
+	must(r.t, err)
+	defer f.Close()
+	page, err := unix.Mmap(int(f.Fd()), 0, os.Getpagesize(), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	must(r.t, err)
+	r.t.Cleanup(func() { _ = unix.Munmap(page) })
+	copy(page, text)
+	return page
+}
+
+func TestUnchangedFilesNeedNoPauseEvenIfTheyAreOpen(t *testing.T) {
+	r := newRig(t, t.TempDir())
+	r.write("0/plain", "a")
+	r.mapFile("0/mapped", "b")
+	r.want(0, map[string]string{"0/plain": "a", "0/mapped": "b"})
+}
+
+func TestAlwaysPauseTakesWhatAStopWrites(t *testing.T) {
+	r := newRig(t, t.TempDir())
+	r.write("0/old", "a")
+	r.options.AlwaysPause = true
+	r.options.Pause = func() error { r.pauses++; r.write("0/saved", "b"); return nil }
+	r.want(1, map[string]string{"0/old": "a", "0/saved": "b"})
+}
+
+func TestStateSpansAllVolumesAndOnlyChangesAreReadAgain(t *testing.T) {
+	r := newRig(t, t.TempDir(), t.TempDir())
+	for _, name := range []string{"0/db", "0/journal", "0/photo", "1/log"} {
+		r.write(name, "old")
+	}
+	r.afterRead = func(name string) {
+		if name == "1/log" {
+			r.write("0/db", "new")
+			r.write("1/log", "new")
+			must(t, os.Remove(r.path("0/journal")))
+		}
+	}
+	r.want(1, map[string]string{"0/db": "new", "0/photo": "old", "1/log": "new"})
+	if r.reads["0/photo"] != 1 {
+		t.Errorf("the unchanged file was read %d times", r.reads["0/photo"])
+	}
+}
+
+func TestWriteThroughAMappingIsTaken(t *testing.T) {
+	for name, parent := range map[string]string{"disk": "", "memory": "/dev/shm"} {
+		t.Run(name, func(t *testing.T) {
+			dir, err := os.MkdirTemp(parent, "capture")
+			if err != nil {
+				t.Skip(err)
+			}
+			defer os.RemoveAll(dir)
+			r := newRig(t, dir)
+			page := r.mapFile("0/db", "old") // the page is dirty, so the next write needs no fault
+			must(t, os.Link(r.path("0/db"), r.path("0/link")))
+			r.afterRead = func(string) { copy(page, "new") }
+			r.want(1, map[string]string{"0/db": "new", "0/link": "new"})
+		})
+	}
+}
+
+// A file that is read at once could change again within the tick that gave it its stamp.
+func TestFileIsNotReadByTheScanThatFindsIt(t *testing.T) {
+	r := newRig(t, t.TempDir())
+	r.write("0/db", "text")
+	f, err := os.Open(r.dirs[0])
+	must(t, err)
+	defer f.Close()
+	all := &taking{ctx: t.Context(), Options: Options{Progress: func() {}, quietTime: quietTime}, seed: maphash.MakeSeed()}
+	all.volumes = []*volume{newVolume(Volume{Dir: f, Name: ".", Sink: func(c Change) error { return r.apply(0, c) }})}
+	found, err := all.scan(takeSteady)
+	if err != nil || found != (findings{difference: true, wait: quietTime}) {
+		t.Errorf("got %+v, %v; want a difference, nothing taken, and a wait of %s", found, err, quietTime)
+	}
+}
+
+func TestWriterThatIsNotPausedIsReported(t *testing.T) {
+	r := newRig(t, t.TempDir())
+	text := ""
+	r.options.Progress = func() {
+		text += "x"
+		r.write("0/log", text)
+	}
+	if consistent := r.take(); consistent || r.pauses != maxPauses || r.files["0/log"] == "" {
+		t.Errorf("got %q, consistent = %t after %d pauses; want the file, and an inconsistent state",
+			r.files, consistent, r.pauses)
+	}
+}
+
+func TestSpoolKeepsWritesOnlyIfItCan(t *testing.T) {
+	var out bytes.Buffer
+	s := &Spool{Out: &out}
+	write := func(text string) string {
+		_, err := io.WriteString(s, text)
+		must(t, err)
+		return out.String()
+	}
+	s.Hold([]string{"/nowhere"})
+	if got := write("a"); got != "a" {
+		t.Errorf("without a directory, Out has %q", got)
+	}
+	s.Hold([]string{"/nowhere", t.TempDir()})
+	if s.file == nil || !s.hasRoom(0) {
+		t.Skip("the temporary directory has no room, or no unnamed files")
+	}
+	if got := write("b"); got != "a" {
+		t.Errorf("with room, Out has %q", got)
+	}
+	s.dir, s.allowed = "/nowhere", 0
+	if got := write("c"); got != "abc" {
+		t.Errorf("once there is no room, Out has %q", got)
+	}
+}
