@@ -36,7 +36,7 @@ type BackupPolicy struct {
 	To    string            `json:"to"`
 	Every topology.Duration `json:"every,omitempty"`
 	Keep  topology.Duration `json:"keep,omitempty"`
-	// Stop stops the services that use the data during a backup.
+	// Stop stops the services that use the data for the last step of a backup, instead of pausing them.
 	Stop bool `json:"stop,omitempty"`
 }
 

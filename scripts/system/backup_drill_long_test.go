@@ -49,11 +49,12 @@ func TestBackupsRestore(t *testing.T) {
 	a.do(ok(), "backup now notes")
 	a.do(ok(), "backup drill"+key)
 
-	// This tar waits, so that the restart happens during the backup.
-	b.WriteFile("/usr/local/bin/tar", "#!/bin/sh\nexec /bin/sleep 61\n")
-	b.Exec("sh", "-ec", "chmod +x /usr/local/bin/tar; systemd-run -q piccolo backup now notes/files")
+	// The command that reads the volume waits, so that the restart happens during the backup.
+	b.WriteFile("/root/waits", "#!/bin/sh\n[ $1 != volume-transfer ] || exec /bin/sleep 61\nexec piccolo.real \"$@\"\n")
+	b.Exec("sh", "-ec", `cd /usr/local/bin; mv piccolo piccolo.real; install /root/waits piccolo
+		systemd-run -q piccolo backup now notes/files`)
 	await("cat /proc/[0-9]*/cmdline", `/bin/sleep\x0061`)
-	b.Exec("sh", "-ec", "rm /usr/local/bin/tar; systemctl restart piccolo")
+	b.Exec("sh", "-ec", "mv /usr/local/bin/piccolo.real /usr/local/bin/piccolo; systemctl restart piccolo")
 	await("piccolo events", "backup of volume files to usb was not finished")
 	await("piccolo backup archives notes/files", "00000003-")
 

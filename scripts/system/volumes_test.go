@@ -66,7 +66,7 @@ func TestVolumes(t *testing.T) {
 		same(two, dir)
 	}
 
-	c.piccolo(one, ok("is in use"), "volume export notes/data /root/data.tar.zst")
+	c.piccolo(one, ok("Saved as"), "volume export notes/data /root/data.tar.zst")
 	c.piccolo(one, fails(4, "is in use", "app stop notes"), "volume import notes/data /root/data.tar.zst")
 	c.piccolo(one, ok(), "app stop notes")
 	c.expect(one, fails(2, "truncated"), "sh", "-c", "piccolo volume export notes/data - | head -c 500000 | piccolo volume import notes/data -")

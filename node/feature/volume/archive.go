@@ -21,7 +21,7 @@ type ExportRequest struct {
 	Node string `json:"-" query:"node" help:"export the copy on {NODE}"`
 	// Snapshot selects a snapshot of a protected volume.
 	Snapshot string `json:"-" query:"snapshot" help:"export snapshot {NAME} of a protected volume"`
-	// Stop stops the volume's services during the export, so that the archive is consistent.
+	// Stop stops the volume's services during the whole export. Otherwise they are paused for the files that change.
 	Stop bool      `json:"-" query:"stop" help:"stop the volume's services during the export"`
 	To   io.Writer `json:"-" download:"binary"`
 }
@@ -111,7 +111,16 @@ func (s *server) export(ctx context.Context, p auth.Principal, r ExportRequest) 
 		defer hold.Release()
 		ctx = hold.Context()
 	}
-	return transfer.On(s.Host, n.ID).Export(ctx, v.Place, r.To)
+	if r.Stop || n.Format < transfer.CaptureFormat {
+		return transfer.On(s.Host, n.ID).Export(ctx, v.Place, r.To)
+	}
+	o := transfer.CaptureOptions{Places: []transfer.Place{v.Place}, Archives: []io.Writer{r.To}, App: v.App}
+	c, err := transfer.Capture(ctx, s.Host, n, o)
+	if err == nil && c.Inconsistent {
+		return api.Conflictf("a process outside the paused containers changed the files while they were read").
+			WithHint("stop that process, or use --stop to export the files as they are")
+	}
+	return err
 }
 
 func (s *server) importArchive(ctx context.Context, p auth.Principal, r ImportRequest) (out Imported, err error) {

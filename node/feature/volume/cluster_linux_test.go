@@ -109,6 +109,7 @@ func (b *board) boot() {
 	b.Report(b.report)
 	b.Run(func(n *feature.Node) {
 		n.Program, n.Podman, n.PodmanRoot = program, b.podman, b.volumes
+		n.Proc = filepath.Join(b.fake.Root(), "proc")
 		n.Prefetch = func(context.Context, workload.ContainerSpec) error { return nil }
 	}, transfer.ServeNode, place.ServeNode, volumebackup.ServeNode, b.serveDisk)
 }

@@ -19,6 +19,8 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/topology"
 )
 
 // Commands returns the feature's commands.
@@ -52,9 +54,9 @@ func Commands() []op.Command {
 	}, {
 		Path: "volume export", Args: "VOLUME FILE", Usage: "save a volume as a tar archive",
 		Help: "FILE is compressed if its name ends in .gz, .tgz or .zst. Use - for standard output. " +
-			"Use --stop for a database.",
+			"The archive has one state of the volume. Its services are paused only for the files that change meanwhile.",
 		Examples: []string{
-			"piccolo volume export shop/pgdata db.tar.zst --stop",
+			"piccolo volume export shop/pgdata db.tar.zst",
 			"piccolo volume export shop/uploads - | tar t",
 		},
 		Action: op.Custom(runExport),
@@ -238,8 +240,8 @@ func runExport(ctx context.Context, c op.Doer, r struct {
 	if i := slices.IndexFunc(d.Copies, isMeasured); i >= 0 && r.Node == "" {
 		total = *d.Copies[i].Bytes
 	}
-	if d.InUse && !r.Stop && r.Node == "" && d.Disk == nil {
-		t.Note("Warning: the volume is in use, so files may change during the export. Use --stop for a database.")
+	if d.InUse && !r.Stop && d.Disk == nil && cannotPause(ctx, c, d.Copies) {
+		t.Note("Warning: the volume is in use, and its node is too old to pause the services. Use --stop for a database.")
 	}
 	download := func(w io.Writer) error {
 		r.To = op.Counting(ctx, "exporting "+r.Volume, total, w)
@@ -250,6 +252,15 @@ func runExport(ctx context.Context, c op.Doer, r struct {
 		return op.Output{Quiet: true}, download(t.Out)
 	}
 	return op.Output{Value: op.Outcome{Done: "exported"}, Text: "Saved as " + r.File + "."}, save(r.File, download)
+}
+
+// cannotPause reports whether one of the copies is in use on a node of an older release.
+func cannotPause(ctx context.Context, c op.Doer, copies []VolumeCopy) bool {
+	nodes, _ := api.ListNodes.Call(ctx, c, op.None{}) // the export reports the error
+	return slices.ContainsFunc(nodes, func(n topology.Node) bool {
+		usedThere := func(v VolumeCopy) bool { return v.Node == n.ID && !v.Old }
+		return n.Format < transfer.CaptureFormat && slices.ContainsFunc(copies, usedThere)
+	})
 }
 
 // save creates or replaces a file only if fill succeeds. It compresses according to the file's extension.

@@ -39,6 +39,8 @@ type Drilled struct {
 	Bytes int64 `json:"bytes"`
 	// Error is the reason why the files could not be read.
 	Error string `json:"error,omitempty"`
+	// Inconsistent is the reason why the volume may never have had the state in the backup.
+	Inconsistent string `json:"inconsistent,omitempty"`
 }
 
 // Drill reads every file in the newest backup of each volume. It changes no volume and no backup, and stops no service.
@@ -116,6 +118,7 @@ func (x *drill) readPlain(ctx context.Context, v place.Volume, d *Drilled) error
 	}
 	defer src.Close()
 	d.Time = src.Time
+	d.Inconsistent = src.Inconsistent
 	return src.Read(ctx, d.fileCounter(ctx))
 }
 
@@ -172,7 +175,7 @@ func drillCommand() op.Command {
 		Help: "VOLUME is APP/VOLUME or an app. The default is every volume that has backups. " +
 			"Each backup is downloaded and decrypted, and all its files are read. Nothing is changed or stopped. " +
 			"A protected volume needs room for a temporary image on a node. " +
-			"The exit code is 1 if a backup cannot be read.",
+			"The exit code is 1 if a backup cannot be read, or is inconsistent.",
 		Examples: []string{"piccolo backup drill --key recovery.key"},
 		Action:   op.Custom(runDrill),
 	}
@@ -192,6 +195,9 @@ func runDrill(ctx context.Context, c op.Doer, f drillFlags) (out op.Output, err 
 		if d.Error != "" {
 			out.Exit = 1
 			row = append(row[:3], "", "", "failed: "+d.Error)
+		} else if d.Inconsistent != "" {
+			out.Exit = 1
+			row = append(row[:5], "inconsistent: "+d.Inconsistent)
 		}
 		out.Rows = append(out.Rows, row)
 	}

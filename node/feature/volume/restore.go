@@ -71,6 +71,8 @@ type Restored struct {
 	Snapshot string `json:"snapshot,omitempty"`
 	// Recreated means that the volume was recently created again, and that the target also has the deleted one.
 	Recreated bool `json:"recreated,omitempty"`
+	// Inconsistent is the reason why the volume may never have had the restored state.
+	Inconsistent string `json:"inconsistent,omitempty"`
 	// Skipped is the reason why the volume was left alone.
 	Skipped string `json:"skipped,omitempty"`
 	// Starting means that the master could not finish waiting for the services. To continue the wait, request
@@ -253,6 +255,9 @@ func (x *restore) run(ctx context.Context) (err error) {
 		if err := x.checkPathNotShared(x.to.ID, p.Place, x.together...); err != nil && x.As == "" {
 			return err
 		}
+		if err := p.source.CheckNode(x.to); err != nil {
+			return err
+		}
 		// A damaged backup must not even stop a service or create a volume.
 		if !p.missing || x.As != "" || p.source.Disk != "" {
 			if err := x.files.prepare(ctx, p.source); err != nil {
@@ -364,9 +369,14 @@ func (x *restore) restoreAsNew(ctx context.Context) error {
 	}
 	name, err := x.newVolume(ctx, x.to.ID, p.App, x.As, stage)
 	if err == nil {
-		x.done = append(x.done, Restored{Volume: name, Node: x.to.Name, Time: x.files.time(p.source)})
+		x.done = append(x.done, x.outcome(name, p))
 	}
 	return err
+}
+
+// outcome describes a part that was restored into the volume with the given name.
+func (x *restore) outcome(volume string, p *restorePart) Restored {
+	return Restored{Volume: volume, Node: x.to.Name, Time: x.files.time(p.source), Inconsistent: p.source.Inconsistent}
 }
 
 // newVolume creates a plain volume of an app from what stage extracts, and returns its Podman name.
@@ -486,7 +496,7 @@ func (x *restore) replaceVolumes(ctx context.Context) error {
 		return api.Conflictf("a service has started meanwhile").WithHint("try again")
 	}
 	for i, p := range x.parts {
-		done := Restored{Volume: p.Ref(), Node: x.to.Name, Time: x.files.time(p.source)}
+		done := x.outcome(p.Ref(), p)
 		if staged[i] != nil {
 			if done.Replaced, err = staged[i].Commit(ctx); err != nil {
 				return err
@@ -590,6 +600,9 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 			result += "; the previous contents are kept"
 		} else if d.Snapshot != "" {
 			result += "; the previous state is snapshot " + d.Snapshot
+		}
+		if d.Inconsistent != "" {
+			result += "; the backup is inconsistent, so check the data: " + d.Inconsistent
 		}
 		if d.Recreated {
 			result += "; it was recently created again: use --deleted to restore the deleted volume instead"

@@ -130,10 +130,10 @@ func TestBackupsFollowIdentity(t *testing.T) {
 	admin, ctx := c.As(auth.RoleAdmin), t.Context()
 	file := func() string { return filepath.Join(on.volumes, podmanName, "_data", "db") }
 	write := func(text string) error { return os.WriteFile(file(), []byte(text), 0o600) }
-	backUp := func(ctx context.Context, changed bool) {
+	backUp := func() {
 		t.Helper()
 		list, err := volumebackup.Now.Run(ctx, c.Service.Router, auth.Admin("anna"), volumebackup.Selection{Name: ref})
-		if err != nil || list[0].Changed != changed {
+		if err != nil || list[0].Changed {
 			t.Fatalf("the backup is %+v, %v", list, err)
 		}
 	}
@@ -155,13 +155,8 @@ func TestBackupsFollowIdentity(t *testing.T) {
 			t.Fatalf("the archives are %+v, %v", list, err)
 		}
 	}
-	c.Must(write(string(random(1 << 20))))
-	var once sync.Once
-	backUp(op.WithProgress(ctx, func(p op.Progress) {
-		if strings.HasPrefix(p.Text, "backing up") {
-			once.Do(func() { _ = os.WriteFile(file()+".log", nil, 0o600) })
-		}
-	}), true)
+	c.Must(write("first"))
+	backUp()
 
 	from := on
 	for _, b := range c.boards {
@@ -170,9 +165,9 @@ func TestBackupsFollowIdentity(t *testing.T) {
 		}
 	}
 	c.Must(errors.Join(c.move(ctx, on)(), write("precious")))
-	backUp(ctx, false)
+	backUp()
 	restores(false, "precious")
-	backUp(ctx, false)
+	backUp()
 	wantDeleted(false, false, false)
 
 	c.Must(errors.Join(os.RemoveAll(filepath.Dir(file())), os.Mkdir(filepath.Dir(file()), 0o755), write("new")))
@@ -188,7 +183,7 @@ func TestBackupsFollowIdentity(t *testing.T) {
 	prune := volumebackup.PruneRequest{Selection: volumebackup.Selection{Name: ref}, Deleted: true}
 	_, err = volumebackup.Prune.Call(ctx, admin, prune)
 	c.WantError(err, api.KindConflict, "no backup yet")
-	backUp(ctx, false)
+	backUp()
 	wantDeleted(true, true, true, false)
 	c.WantError(restore(false), api.KindConflict, "created again")
 	c.wantRecreated(volumebackup.Wanted{Key: key, Newest: true})

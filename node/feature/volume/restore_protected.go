@@ -116,6 +116,7 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 	done.Recreated = x.recreated
 
 	if x.archive != nil {
+		done.Inconsistent = x.archive.Inconsistent
 		return x.copyArchives(ctx, n, done)
 	}
 	onDisk, _ := x.disk.Volume(x.volume.Key)
@@ -248,6 +249,9 @@ func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done *
 			if b.Disk == x.disk.ID { // it was on this disk at that time, so it has a state of its own
 				continue
 			}
+		}
+		if err := b.CheckNode(to); err != nil {
+			return err
 		}
 		if err := files.prepare(ctx, b); err != nil {
 			return err

@@ -221,12 +221,6 @@ func (p *project) protectData(d workload.Data, keys map[string]setting) {
 		p.app.Protections = map[string]workload.Protection{}
 	}
 	p.app.Protections[d.Source()] = out
-	backup, _ := keys["backup"].value.(map[string]any)
-	if out.Backup.To != "" && out.Copies == nil && backup["stop"] == nil {
-		p.warnAt("files are backed up while the service runs, so the backup of a database may be inconsistent",
-			"for a database, set copies or backup: {to: "+out.Backup.To+", stop: true}; stop: false hides this note",
-			keys["backup"].path...)
-	}
 }
 
 // fileServers lets services move away from their NFS and CIFS volumes, which every node can mount. A service that is

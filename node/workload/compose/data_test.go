@@ -44,9 +44,9 @@ state {"copies":2,"max_loss":"5s","backup":{"to":"nas"}}`
 	if got := fmt.Sprint(time.Duration(service(t, r, "db").MoveAfter), " ", time.Duration(service(t, r, "web").MoveAfter)); got != "1s 5m0s" {
 		t.Errorf("move_after is %s", got)
 	}
-	contains(t, texts(r.Warnings), "5: services.db.volumes: ./state is copied to a protected disk", "10: services.web.x-piccolo.backup: files are backed up while")
-	if notes := texts(r.Warnings); strings.Count(notes, "backed up while") != 1 || strings.Contains(notes, "./state is a host path") {
-		t.Errorf("warnings = %s, want one about a live backup, and none that ./state is a host path", notes)
+	contains(t, texts(r.Warnings), "5: services.db.volumes: ./state is copied to a protected disk")
+	if notes := texts(r.Warnings); strings.Contains(notes, "x-piccolo.backup") || strings.Contains(notes, "./state is a host path") {
+		t.Errorf("warnings = %s, want none about a backup, and none that ./state is a host path", notes)
 	}
 }
 

@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"path"
 	"slices"
@@ -102,5 +103,10 @@ func (s *Service) logToUpload(ctx context.Context, r disk.Record, sync bool) (no
 		return nodeHistory{}, err
 	}
 	p := s.askAll(ctx, nodes[:1], r.ID, mirror.Query{Do: mirror.DoList}, listTimeout)[0]
+	_, recording := p.Growing()
+	noCurrentCopy := len(r.Copies) > 0 && nodes[0] == r.Writer
+	if p.err == nil && !recording && noCurrentCopy {
+		return p, fmt.Errorf("%w, because no copy is current", volumebackup.ErrNotReady)
+	}
 	return p, p.err
 }

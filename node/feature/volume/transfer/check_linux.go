@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+
+	"piccolo.io/piccolo/node/feature/volume/capture"
 )
 
 // Check reads an exported archive, which may be compressed, to its end. It fails if the archive is damaged or exceeds
-// the limits of Stage, and otherwise returns the number and the size of its regular files.
+// the limits of Stage, and otherwise returns the number and the size of the regular files that it leaves.
 func Check(in io.Reader) (files int, size int64, err error) {
 	plain, err := decompress(in)
 	if err != nil {
@@ -23,8 +25,13 @@ func Check(in io.Reader) (files int, size int64, err error) {
 		} else if err != nil {
 			return 0, 0, err
 		}
+		revises := revisionOf(h)
+		if revises.replaces != capture.NoContent {
+			files--
+			size -= revises.replaces
+		}
 		switch _, err = new(extractor).localPath(h.Name); {
-		case err != nil:
+		case err != nil, revises.deleted:
 		case h.Size > maxFile:
 			err = fmt.Errorf("the file is too large: the limit is %d TiB", maxFile>>40)
 		case h.Typeflag == tar.TypeDir:

@@ -27,6 +27,8 @@ const (
 	doRemove    = "remove"
 	doRemoveOld = "remove-old"
 	doMark      = "mark"
+	doCapture   = "capture"
+	doThaw      = "thaw"
 )
 
 // job is a request to a node, and the argument of the privileged command, for which Place.Path is always set.
@@ -38,6 +40,8 @@ type job struct {
 	Options Options `json:"options,omitzero"`
 	// Delivery is set for the jobs on project files.
 	Delivery Delivery `json:"delivery,omitzero"`
+	// Capture replaces Place in the jobs of a capture.
+	Capture captureJob `json:"capture,omitzero"`
 
 	// status leads from the privileged command to its caller.
 	status io.Writer

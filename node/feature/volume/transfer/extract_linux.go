@@ -190,6 +190,10 @@ func (x *extractor) extractEntry(h *tar.Header, content io.Reader) (written bool
 		return false, nil
 	}
 
+	if revisionOf(h).deleted {
+		return false, errors.Join(x.finishDirs(h.Name), x.root.RemoveAll(h.Name))
+	}
+
 	parent := path.Dir(h.Name)
 	if err := errors.Join(x.finishDirs(h.Name), x.accountSpace(block), x.root.MkdirAll(parent, 0o755)); err != nil {
 		return false, err
@@ -200,6 +204,10 @@ func (x *extractor) extractEntry(h *tar.Header, content io.Reader) (written bool
 	bothDirectories := exists && old.IsDir() && h.Typeflag == tar.TypeDir
 	if exists && !bothDirectories {
 		if err := x.root.Remove(h.Name); err != nil {
+			return false, err
+		}
+	} else if bothDirectories {
+		if err := x.reopenDir(h.Name); err != nil {
 			return false, err
 		}
 	}
@@ -245,6 +253,23 @@ func (x *extractor) extractEntry(h *tar.Header, content io.Reader) (written bool
 		return false, err
 	}
 	return true, x.setAttributes(h)
+}
+
+// reopenDir prepares a directory that an archive lists again for more entries. It removes the attributes of the earlier
+// entry, because new files would inherit a default ACL.
+func (x *extractor) reopenDir(name string) error {
+	return x.withResolvedParent(name, func(path string) error {
+		size, _ := unix.Llistxattr(path, x.buffer[:maxAttributes]) // not every file system has attributes
+		for key := range strings.SplitSeq(string(x.buffer[:max(size, 0)]), "\x00") {
+			if key == "" || key == "security.selinux" {
+				continue
+			}
+			if err := unix.Lremovexattr(path, key); err != nil {
+				return fmt.Errorf("remove attribute %.80q: %w", key, err)
+			}
+		}
+		return nil
+	})
 }
 
 // attributeRecords returns the PAX records that setAttributes reads. They are cloned, because all records of a header

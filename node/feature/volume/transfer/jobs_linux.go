@@ -22,6 +22,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/capture"
 	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/workload"
 )
@@ -34,6 +35,12 @@ func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string,
 	}
 	if j.Do == doExport {
 		return "", j.export(ctx, path, len(j.Place.Binds) > 0, out)
+	}
+	if j.Do == doCapture {
+		return "", j.capture(ctx, in, out)
+	}
+	if j.Do == doThaw {
+		return "", capture.Thaw(j.Capture.Freezers)
 	}
 	if j.Do == doCompare || j.Do == doPrepare || j.Do == doDeliver {
 		return j.onProject(ctx, in, out)
@@ -227,8 +234,8 @@ func (j job) export(ctx context.Context, path string, resolved bool, out io.Writ
 	tar.Env = []string{"LC_ALL=C"}
 	tar.Stdout = out
 	tar.Stderr = complaints
-	// Exit code 1 without a message means that files changed while they were read, which is normal
-	// while the service runs.
+	// Exit code 1 without a message means that files changed while they were read. A caller that leaves the services
+	// running uses Capture instead.
 	err = tar.Run()
 	onlyChanged := err != nil && tar.ProcessState.ExitCode() == 1 && len(*complaints) == 0
 	if err != nil && !onlyChanged {

@@ -28,9 +28,11 @@ const maxJobs = 4
 
 // ServeNode lets the masters run transfers on a node.
 func ServeNode(n *feature.Node) {
-	here := Here(n)
+	node := local{Node: n, running: new(keyedLock)}
+	here := Node{node.runGuarded}
 	transfers := make(chan struct{}, maxJobs)
 	measurements := make(chan struct{}, maxJobs)
+	n.Handle(checksStream, node.serveChecks)
 	n.Handle(streamName, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) error {
 		var j job
 		if err := json.Unmarshal(request, &j); err != nil {
@@ -44,7 +46,7 @@ func ServeNode(n *feature.Node) {
 			case <-ctx.Done():
 				return ctx.Err()
 			}
-		case doExport, doStage, doPrepare:
+		case doExport, doCapture, doStage, doPrepare:
 			select {
 			case transfers <- struct{}{}:
 				defer func() { <-transfers }()
@@ -57,6 +59,8 @@ func ServeNode(n *feature.Node) {
 		case doExport:
 			_, err := here.run(ctx, j, nil, s)
 			return err
+		case doCapture:
+			return node.capture(ctx, j, s)
 		case doCompare:
 			_, err := here.run(ctx, j, s, s)
 			return err

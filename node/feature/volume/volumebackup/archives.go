@@ -8,11 +8,15 @@ import (
 	"io"
 	"path"
 	"strconv"
+	"strings"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/feature/volume/target"
+	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -27,7 +31,7 @@ const (
 type Archive struct {
 	// Name is the file's path in the cluster's directory on the target.
 	Name string `json:"name"`
-	// Number increases with each backup of the same data. Time is from the leader's clock.
+	// Number increases with each backup of the same data. Time is that of its state, by the leader's clock.
 	Number int       `json:"number"`
 	Time   time.Time `json:"time"`
 	Bytes  int64     `json:"bytes"`
@@ -35,6 +39,45 @@ type Archive struct {
 	Deleted bool `json:"deleted,omitempty"`
 	// OldKeys is set for a backup from before the cluster got new keys. It is the cluster's directory of that time.
 	OldKeys string `json:"old_keys,omitempty"`
+	// Pause is how long services were paused or stopped for it.
+	Pause topology.Duration `json:"pause,omitempty"`
+	// Inconsistent is the reason why the volume may never have had the state in the archive.
+	Inconsistent string `json:"inconsistent,omitempty"`
+}
+
+// describe adds what only the metadata in the archive's manifest says. Its name has the time at which its upload began.
+func (a *Archive) describe(meta map[string]string) {
+	if taken, err := time.Parse(timeLayout, meta[metaTaken]); err == nil {
+		a.Time = taken
+	}
+	pause, _ := time.ParseDuration(meta[metaPause]) // absent if there was none
+	a.Pause = topology.Duration(pause)
+	switch meta[metaChanged] {
+	case "":
+	case changedOutside:
+		a.Inconsistent = "a process outside the paused containers changed its files while they were read"
+	default:
+		a.Inconsistent = "its files changed while they were read, by a release before 1.1 that cannot pause a service"
+	}
+}
+
+// maxManifestReads limits the manifests that are downloaded at a time.
+const maxManifestReads = 8
+
+// describeAll calls Archive.describe for the archives of plain volumes that have the present keys.
+func (s *Store) describeAll(ctx context.Context, list []Archive) error {
+	reading, ctx := errgroup.WithContext(ctx)
+	reading.SetLimit(maxManifestReads)
+	for i, a := range list {
+		if a.OldKeys == "" && strings.HasSuffix(a.Name, volumeSuffix) {
+			reading.Go(func() error {
+				meta, err := s.Meta(ctx, a.Name)
+				list[i].describe(meta)
+				return err
+			})
+		}
+	}
+	return reading.Wait()
 }
 
 var (

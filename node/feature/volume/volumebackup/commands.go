@@ -1,6 +1,7 @@
 package volumebackup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,6 +77,9 @@ func archiveRow(a Archive) []any {
 	if a.OldKeys != "" {
 		notes = append(notes, "old keys, in "+a.OldKeys)
 	}
+	if a.Inconsistent != "" {
+		notes = append(notes, "inconsistent: "+a.Inconsistent)
+	}
 	return []any{a.Time.Local().Format(time.DateTime), a.Time, op.Bytes(a.Bytes), a.Name, strings.Join(notes, "; ")}
 }
 
@@ -91,10 +95,14 @@ func runStatus(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
 	}
 	for _, s := range list {
 		out.Rows = append(out.Rows, statusRow(s))
+		if s.pausedLong() {
+			out.Footer = append(out.Footer, "", "The backup of "+s.Name+" held up its services for "+s.pause()+". "+
+				"With `x-piccolo: {copies: 1}`, a backup needs no pause.")
+		}
 	}
 	st, _ := api.GetStatus.Call(ctx, c, op.None{}) // the table is useful without it
 	if names := append(st.Unprotected, st.Unsaved...); len(names) > 0 {
-		out.Footer = []string{"", "In no backup: " + strings.Join(names, ", ")}
+		out.Footer = append(out.Footer, "", "In no backup: "+strings.Join(names, ", "))
 		if len(list) == 0 {
 			out.Page = []string{out.Text}
 		}
@@ -115,8 +123,12 @@ func statusRow(s Status) []any {
 		state = "overdue"
 	case s.Last.IsZero():
 		state = "waiting for the first backup"
+	case s.Waiting != "":
+		state = "waiting: " + s.Waiting
 	case s.Changed:
-		state = "ok, but files changed during the backup: a database needs `stop` or `copies`"
+		state = "inconsistent: " + cmp.Or(s.Archive.Inconsistent, "its files changed while they were read")
+	case s.Archive.Pause > 0:
+		state = "ok, after a pause of " + s.pause()
 	}
 	var size any = ""
 	if s.Archive.Name != "" {
@@ -125,6 +137,20 @@ func statusRow(s Status) []any {
 		size = op.Bytes(s.DiskBytes)
 	}
 	return []any{s.Name, s.Target, s.Last, size, state}
+}
+
+// longPause is the length from which clients are likely to time out.
+const longPause = 10 * time.Second
+
+func (s Status) pausedLong() bool { return time.Duration(s.Archive.Pause) >= longPause }
+
+// pause returns the length of the newest archive's pause.
+func (s Status) pause() string {
+	d := time.Duration(s.Archive.Pause)
+	if d < time.Second {
+		return max(d, time.Millisecond).Round(time.Millisecond).String()
+	}
+	return d.Round(100 * time.Millisecond).String()
 }
 
 // Access holds the flags that describe how to reach a target.

@@ -9,7 +9,7 @@ import (
 )
 
 // ErrNotReady means that a disk's backup must wait, which is no failure. If that lasts, the backup becomes stale.
-var ErrNotReady = errors.New("its history has no base yet")
+var ErrNotReady = errors.New("its history is not ready")
 
 // Disks knows the content of the backups of protected volumes, which this package schedules like any other.
 type Disks interface {

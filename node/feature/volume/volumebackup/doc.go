@@ -1,7 +1,8 @@
 // Package volumebackup copies app data and the cluster's own backup to targets, and restores them.
 //
-// Everything runs on the leader, so subs never get a target's credentials. The node with the data sends a tar stream,
-// and the leader compresses, encrypts and uploads it. Only a directory target is written by another node.
+// Everything runs on the leader, so subs never get a target's credentials. The node with the data sends one state of a
+// service's volumes as tar streams, and the leader compresses, encrypts and uploads them. Only a directory target is
+// written by another node.
 //
 // A target has one directory for each cluster, named after its ID:
 //

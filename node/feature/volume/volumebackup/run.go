@@ -3,6 +3,7 @@ package volumebackup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -10,12 +11,11 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/klauspost/compress/zstd"
-
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // The keys of an archive's Manifest.Meta.
@@ -30,8 +30,11 @@ const (
 	metaSpace, metaInodes = "space", "inodes"
 	// metaCreated is the volume's identity, and metaSince the number of the first archive of its Span.
 	metaCreated, metaSince = "created", "since"
-	// metaChanged is set if files changed while they were archived.
-	metaChanged = "changed"
+	// metaChanged is set if files changed while they were archived: to changedOutside despite a pause, and to "true"
+	// on a node that cannot pause.
+	metaChanged, changedOutside = "changed", "outside"
+	// metaTaken, metaPause and metaDeletions are from transfer.Captured. Backups before format 6 lack them.
+	metaTaken, metaPause, metaDeletions = "taken", "pause", "deletions"
 )
 
 // gcPercent is the GC target percentage during a backup, whose stream would otherwise fill the heap with spent buffers.
@@ -46,7 +49,8 @@ type upload struct {
 	series *Series
 	// list has the archives on the target, and partial the remains of interrupted attempts.
 	list, partial []Archive
-	node          transfer.Node
+	node          topology.Node
+	files         transfer.Node
 	place         transfer.Place
 	meta          map[string]string
 	// spans divides list, and next is the number of the next archive.
@@ -57,6 +61,8 @@ type upload struct {
 	// made is the new archive, and into its directory.
 	made Archive
 	into string
+	// stored describes the uploaded object of a volume.
+	stored Manifest
 }
 
 func (t task) dir() string {
@@ -68,7 +74,7 @@ func (t task) dir() string {
 	return Dir(t.data.App, t.data.Name)
 }
 
-// attemptArchives makes archives of a group, unless all are unchanged and force is not set. It then deletes the expired
+// attemptArchives makes archives of the changed volumes of a group, or with force of all. It then deletes the expired
 // ones.
 func (s *Service) attemptArchives(ctx context.Context, group []task, force bool) error {
 	defer debug.SetGCPercent(debug.SetGCPercent(gcPercent))
@@ -78,8 +84,7 @@ func (s *Service) attemptArchives(ctx context.Context, group []task, force bool)
 	}
 	defer st.Close()
 
-	var uploads []*upload
-	changed := force
+	var uploads, changed, unchanged []*upload
 	for _, t := range group {
 		series, l, err := s.listSeries(ctx, st, t)
 		if err != nil {
@@ -99,13 +104,24 @@ func (s *Service) attemptArchives(ctx context.Context, group []task, force bool)
 			return err
 		}
 		uploads = append(uploads, u)
-		changed = changed || !u.unchanged(ctx, st, s.h.Now())
+		if !force && u.unchanged(ctx, st, s.h.Now()) {
+			unchanged = append(unchanged, u)
+		} else {
+			changed = append(changed, u)
+		}
 	}
 
-	if changed {
-		if err := s.uploadAndVerify(ctx, st, uploads); err != nil {
-			return err
-		}
+	switch {
+	case len(changed) == 0:
+	case stops(group): // a service may write to any of its volumes when it stops
+		err = s.uploadAndVerify(ctx, st, uploads, nil)
+	default:
+		err = s.uploadAndVerify(ctx, st, changed, unchanged)
+	}
+	if errors.Is(err, errNotUnchanged) {
+		return s.attemptArchives(ctx, group, true)
+	} else if err != nil {
+		return err
 	}
 
 	for _, u := range uploads {
@@ -113,7 +129,7 @@ func (s *Service) attemptArchives(ctx context.Context, group []task, force bool)
 		newest := u.list[len(u.list)-1]
 		s.withState(u.task, func(st *state) {
 			st.Archive = newest
-			st.Changed = u.meta[metaChanged] != ""
+			st.Changed = newest.Inconsistent != ""
 		})
 		old, expiryErr := st.expiredOf(ctx, u.series, u.list, now, u.every())
 		for _, a := range u.partial {
@@ -145,7 +161,8 @@ func (s *Service) describeData(ctx context.Context, u *upload) error {
 	if err != nil {
 		return err
 	}
-	u.node = transfer.On(s.h, node.ID)
+	u.node = node
+	u.files = transfer.On(s.h, node.ID)
 	u.place = v.Place
 	usage, err := u.measure(ctx)
 	if err != nil {
@@ -175,7 +192,7 @@ func (u *upload) measure(ctx context.Context) (transfer.Usage, error) {
 		api.Unavailablef("its node did not list its files within %s", measureTimeout).
 			WithHint("check their disk or mount"))
 	defer cancel()
-	return u.node.Stat(ctx, u.place)
+	return u.files.Stat(ctx, u.place)
 }
 
 // recordLocation ties the services of a bind mount to the node that has its files, as a named volume does.
@@ -207,13 +224,16 @@ func (u *upload) unchanged(ctx context.Context, st *Store, now time.Time) bool {
 		return false
 	}
 	m, err := st.Manifest(ctx, newest.Name)
+	for _, key := range []string{metaTaken, metaPause, metaDeletions} {
+		delete(m.Meta, key) // they describe the upload, not the data
+	}
 	return err == nil && m.Bytes == newest.Bytes && m.Recipient == st.recipient && maps.Equal(m.Meta, u.meta)
 }
 
 // uploadAndVerify uploads new archives and reads them back. If one fails it removes all, so that the newest archives of
-// a group always match.
-func (s *Service) uploadAndVerify(ctx context.Context, st *Store, uploads []*upload) error {
-	err := s.uploadArchives(ctx, st, uploads)
+// a group always match. unchanged has the group's other volumes, whose newest archives must still be current.
+func (s *Service) uploadAndVerify(ctx context.Context, st *Store, uploads, unchanged []*upload) error {
+	err := s.uploadArchives(ctx, st, uploads, unchanged)
 	for _, u := range uploads {
 		if err == nil {
 			op.Report(ctx, op.Progress{Text: "verifying the backup of " + u.label()})
@@ -230,8 +250,9 @@ func (s *Service) uploadAndVerify(ctx context.Context, st *Store, uploads []*upl
 	return err
 }
 
-// uploadArchives uploads the archives, with their services stopped if the policy asks for that.
-func (s *Service) uploadArchives(ctx context.Context, st *Store, uploads []*upload) (err error) {
+// uploadArchives uploads the archives. Their manifests come last, so an interrupted upload never counts as a backup.
+func (s *Service) uploadArchives(ctx context.Context, st *Store, uploads, unchanged []*upload) (err error) {
+	now := s.h.Now().UTC().Truncate(time.Second)
 	for _, u := range uploads {
 		if u.into, err = u.series.Place(); err == nil {
 			err = u.series.Begin(ctx, st)
@@ -239,83 +260,25 @@ func (s *Service) uploadArchives(ctx context.Context, st *Store, uploads []*uplo
 		if err != nil {
 			return err
 		}
-	}
-
-	if uploads[0].Stop {
-		var data []workload.Data
-		for _, u := range uploads {
-			data = append(data, u.data)
-		}
-		hold, err := s.places.Hold(ctx, "stopped for a backup", data...)
-		if err != nil {
-			return err
-		}
-		defer hold.Release()
-		ctx = hold.Context()
-		for _, u := range uploads {
-			if err := s.describeData(ctx, u); err != nil { // stopping has changed the data
-				return err
-			}
-		}
-	}
-
-	now := s.h.Now().UTC().Truncate(time.Second)
-	for _, u := range uploads {
 		u.made = Archive{Number: u.next, Time: now}
-		put := s.putVolume
-		if u.name == clusterName {
-			put = s.putCluster
-		}
-		m, err := put(ctx, st, u)
-		u.made.Bytes = m.Bytes
-		if err != nil {
-			return err
-		}
 	}
-	return nil
+	if uploads[0].name == clusterName {
+		return s.putCluster(ctx, st, uploads[0])
+	}
+	return s.putVolumes(ctx, st, uploads, unchanged)
 }
 
-func (s *Service) putCluster(ctx context.Context, st *Store, u *upload) (Manifest, error) {
+func (s *Service) putCluster(ctx context.Context, st *Store, u *upload) error {
 	b, err := s.h.Backups.Prepare(ctx)
 	if err != nil {
-		return Manifest{}, err
+		return err
 	}
 	defer func() { _ = b.Close() }() // read-only
 	u.made.Name = nameOf(u.into, u.made.Number, u.made.Time, clusterSuffix)
-	return st.putSealed(ctx, u.made.Name, u.meta, func(w io.Writer) error {
+	m, err := st.putSealed(ctx, u.made.Name, u.meta, func(w io.Writer) error {
 		_, err := b.Write(op.Counting(ctx, "backing up the cluster to "+u.To, 0, w))
 		return err
 	})
-}
-
-// putVolume streams a volume from its node, and compresses, checks, encrypts and uploads it. The manifest comes last,
-// so an interrupted upload never counts as a backup.
-func (s *Service) putVolume(ctx context.Context, st *Store, u *upload) (Manifest, error) {
-	size, _ := strconv.ParseInt(u.meta[metaSize], 10, 64) // from describeData
-	u.made.Name = nameOf(u.into, u.made.Number, u.made.Time, volumeSuffix)
-	check := func(r io.Reader) error { _, _, err := transfer.Check(r); return err }
-	m, err := st.upload(ctx, u.made.Name, u.meta, st.sealed(Checked(func(w io.Writer) error {
-		// These settings use one core and a few megabytes.
-		z, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-			zstd.WithWindowSize(512<<10), zstd.WithLowerEncoderMem(true))
-		if err != nil {
-			return err
-		}
-		counted := op.Counting(ctx, "backing up "+u.name+" to "+u.To, size, z)
-		if err := u.node.ExportWithRecord(ctx, u.place, counted); err != nil {
-			return err
-		}
-		return z.Close()
-	}, check)))
-	if err != nil {
-		return m, err
-	}
-	// GNU tar reports only a file that changes while it is read, not a database that changes before its log is read.
-	if !u.Stop {
-		// An error counts as a change, because one cannot be ruled out.
-		if after, _ := u.measure(ctx); after.Fingerprint != u.fingerprint {
-			u.meta[metaChanged] = "true"
-		}
-	}
-	return m, st.putManifest(ctx, m)
+	u.made.Bytes = m.Bytes
+	return err
 }

@@ -106,17 +106,20 @@ func (t task) sharesDisk(o task) bool { return t.disk != "" && t.disk == o.disk 
 // protected reports whether the data is on a mirrored disk, whose log is uploaded instead of archives.
 func (t task) protected() bool { return t.data.Protection.Copies != nil }
 
-// group returns the tasks that run together with t. Volumes that stop the same service are backed up during one stop,
-// so that they match each other.
-func (t task) group(all []task) (group []task) {
+// group returns the tasks that run together with t. The plain volumes of a service are taken at one instant, so that
+// they match each other, unless the user has given them different targets or intervals.
+func (t task) group(all []task, nodeOf func(task) string) (group []task) {
 	if t.disk != "" {
 		return slices.DeleteFunc(slices.Clone(all), func(o task) bool { return !t.sharesDisk(o) })
-	} else if !t.Stop {
+	} else if t.protected() || t.name == clusterName {
 		return []task{t}
 	}
+	node := nodeOf(t)
 	var candidates []workload.Data
 	for _, o := range all {
-		if o.Stop && o.To == t.To {
+		related := o.data.App == t.data.App && !o.protected() && o.To == t.To
+		sameSchedule := o.Every == t.Every || o.Stop && t.Stop
+		if related && sameSchedule && node != "" && nodeOf(o) == node {
 			candidates = append(candidates, o.data)
 		}
 	}
@@ -306,7 +309,7 @@ func (s *Service) step(ctx context.Context, l *lane) (again time.Duration) {
 	case due == nil:
 		return again
 	case listed:
-		_ = s.run(ctx, due.group(all), false) // recorded in the state
+		_ = s.run(ctx, due.group(all, s.outline), false) // recorded in the state
 	default:
 		s.loadSchedule(ctx, *due)
 	}
@@ -372,13 +375,15 @@ func (s *Service) loadSchedule(ctx context.Context, t task) {
 		st.listed = true
 		st.failures = 0
 		st.Error = ""
+		st.Waiting = ""
 		st.unavailable = time.Time{}
 		if t.protected() {
 			st.Last = s.Disks.Uploaded(l)
 		} else if list := parseArchives(l.Complete); len(list) > 0 {
 			st.Archive = list[len(list)-1]
+			st.Archive.describe(meta)
 			st.Last = st.Archive.Time
-			st.Changed = meta[metaChanged] != ""
+			st.Changed = st.Archive.Inconsistent != ""
 			st.Archive.Deleted = deleted
 			if deleted {
 				st.Last = time.Time{}
@@ -438,6 +443,7 @@ func (s *Service) recordOutcome(t task, err error, mayWait bool) {
 		st.current = time.Now()
 		st.failures = 0
 		st.Error = ""
+		st.Waiting = ""
 		st.listed = true
 		st.repeat = false
 		st.unavailable = time.Time{}
@@ -456,8 +462,10 @@ func (st *state) fail(err error, mayWait bool, now time.Time) {
 	withinTimeout := temporary && now.Sub(st.unavailable) < attachTimeout
 	if errors.Is(err, ErrNotReady) || withinTimeout {
 		st.postponed = now
+		st.Waiting = fmt.Sprintf("%.500s", api.Words(e.Message))
 		return
 	}
+	st.Waiting = ""
 	st.failures++
 	st.failed = now
 	st.setError(e)

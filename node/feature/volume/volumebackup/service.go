@@ -107,8 +107,10 @@ type Status struct {
 	DiskBytes int64 `json:"disk_bytes,omitempty"`
 	Running   bool  `json:"running,omitempty"`
 	Late      bool  `json:"late,omitempty"`
-	// Changed means that files changed while Archive was made, so a database in it may be unusable.
+	// Changed means that files changed while Archive was made, and no pause prevented that. Archive has the cause.
 	Changed bool `json:"changed,omitempty"`
+	// Waiting is the reason why a backup that is due cannot be made yet.
+	Waiting string `json:"waiting,omitempty"`
 	// Error is the reason why the last attempt failed.
 	Error string `json:"error,omitempty"`
 }
@@ -219,7 +221,8 @@ func (s *Service) listArchives(ctx context.Context, _ auth.Principal, r Archives
 		v.App, v.Name = app, volume
 	}
 	c, err := s.catalog(ctx, st, v.Data)
-	return c.archives(), cmp.Or(err, c.incomplete)
+	list := c.archives()
+	return list, cmp.Or(err, c.incomplete, st.describeAll(ctx, list))
 }
 
 func (s *Service) backUpNow(ctx context.Context, _ auth.Principal, r Selection) ([]Status, error) {
@@ -236,7 +239,7 @@ func (s *Service) backUpNow(ctx context.Context, _ auth.Principal, r Selection) 
 		if !selected || slices.ContainsFunc(done, t.is) {
 			continue
 		}
-		group := t.group(all)
+		group := t.group(all, s.outline)
 		done = append(done, group...)
 		failures = append(failures, s.run(ctx, group, true))
 	}

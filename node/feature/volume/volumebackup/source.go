@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // Wanted selects a backup among those of a volume's name.
@@ -46,6 +47,9 @@ type Source struct {
 	Recreated bool
 	// Needs is the space that the files of an archive take.
 	Needs transfer.Space
+
+	// deletions means that the archive deletes some of its earlier entries.
+	deletions bool
 }
 
 // Find returns the backup of d that w selects. For an archive, it checks the signature and the key. The caller must
@@ -74,7 +78,7 @@ func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Sourc
 		c.spans = slices.DeleteFunc(c.spans, func(sp Span) bool { return sp.Dir != t.dir() || sp.oldKeys != "" })
 	}
 	var sp Span
-	if sp, src.Archive, err = c.choose(w, t.name); err != nil {
+	if sp, src.Archive, err = c.chooseByState(ctx, src.Store, w, t.name); err != nil {
 		return nil, err
 	}
 	src.Dir = sp.Dir
@@ -104,10 +108,34 @@ func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Sourc
 	src.Needs.Bytes, _ = strconv.ParseInt(cmp.Or(m.Meta[metaSpace], m.Meta[metaSize]), 10, 64)
 	src.Needs.Files, _ = strconv.ParseInt(m.Meta[metaInodes], 10, 64)
 	src.Options.File = m.Meta[metaFile] == "true"
+	src.deletions = m.Meta[metaDeletions] != ""
+	src.describe(m.Meta)
 	if err := m.Opens(w.Key); err != nil {
 		return nil, err
 	}
 	return src, nil
+}
+
+// chooseByState is like choose, but never returns an archive whose upload began before w.At and took a later state.
+func (c catalog) chooseByState(ctx context.Context, st *Store, w Wanted, what string) (Span, Archive, error) {
+	sp, a, err := c.choose(w, what)
+	if err != nil || sp.Disk != "" || w.At.IsZero() {
+		return sp, a, err
+	}
+	meta, err := st.Meta(ctx, a.Name)
+	if err != nil {
+		return sp, a, err
+	}
+	sp.Archives[slices.Index(sp.Archives, a)].describe(meta) // c shares the slice
+	return c.choose(w, what)
+}
+
+// CheckNode returns an error if the node would not restore the backup exactly.
+func (s *Source) CheckNode(n topology.Node) error {
+	if !s.deletions {
+		return nil
+	}
+	return topology.Understood([]topology.Node{n}, transfer.CaptureFormat, "this backup")
 }
 
 // checkNewestPresent returns an error if the leader has made a newer archive than src, which the target claims to be

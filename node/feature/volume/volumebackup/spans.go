@@ -76,6 +76,7 @@ func (s *Store) splitIntoSpans(ctx context.Context, dir string, list []Archive) 
 		if err != nil {
 			return nil, err
 		}
+		list[i].describe(meta)
 		var sp Span
 		if sp.since, _ = strconv.Atoi(meta[metaSince]); sp.since == 0 { // signed, so valid or absent
 			continue

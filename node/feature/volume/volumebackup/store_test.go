@@ -182,14 +182,20 @@ func TestScheduleFollowsDataAndDeploys(t *testing.T) {
 	check("another deploy", time.Minute, "shop@3", settle-time.Minute, false)
 }
 
-func TestVolumesThatStopTheSameServiceAreGrouped(t *testing.T) {
-	volume := func(name string, stop bool, services ...string) task {
-		policy := workload.BackupPolicy{To: "nas", Stop: stop}
+func TestVolumesOfAServiceAreGrouped(t *testing.T) {
+	volume := func(name string, policy workload.BackupPolicy, services ...string) task {
 		return taskOf(workload.Data{Key: name, App: "shop", Name: name, Services: services, Protection: workload.Protection{Backup: policy}})
 	}
-	all := []task{volume("data", true, "db"), volume("dumps", true, "cron"), volume("log", false, "db"), volume("mail", true, "smtp"), volume("wal", true, "cron", "db")}
-	for i, want := range [][]string{{"data", "wal", "dumps"}, {"dumps", "wal", "data"}, {"log"}, {"mail"}} {
-		if got := all[i].group(all); !slices.EqualFunc(got, want, func(t task, name string) bool { return t.data.Name == name }) {
+	daily := workload.BackupPolicy{To: "nas"}
+	all := []task{
+		volume("data", daily, "db"), volume("dumps", daily, "cron"), volume("mail", daily, "smtp"),
+		volume("hourly", workload.BackupPolicy{To: "nas", Every: topology.Duration(time.Hour)}, "db"),
+		volume("usb", workload.BackupPolicy{To: "usb"}, "db"), volume("missing", daily, "db"),
+		volume("wal", workload.BackupPolicy{To: "nas", Stop: true}, "cron", "db"),
+	}
+	nodeOf := func(t task) string { return map[bool]string{false: "n-1"}[t.data.Name == "missing"] }
+	for i, want := range [][]string{{"data", "wal", "dumps"}, {"dumps", "wal", "data"}, {"mail"}, {"hourly"}, {"usb"}, {"missing"}} {
+		if got := all[i].group(all, nodeOf); !slices.EqualFunc(got, want, func(t task, name string) bool { return t.data.Name == name }) {
 			t.Errorf("group of %s: got %v, want %v", all[i].name, got, want)
 		}
 	}

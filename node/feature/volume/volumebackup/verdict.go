@@ -9,7 +9,7 @@ import (
 
 // Verdict is the masters' judgment of the backups of some data.
 type Verdict struct {
-	// State is running, failed, overdue, waiting or ok.
+	// State is running, failed, overdue, waiting, inconsistent or ok.
 	State string `json:"state,omitempty"`
 	// Summary says in a few words how the backups protect the data. Severity is info if they do.
 	Summary  string            `json:"summary,omitempty"`
@@ -45,10 +45,17 @@ func (s Status) verdict(lostWithData bool) Verdict {
 	case s.Last.IsZero():
 		v.State = "waiting"
 		v.Summary = "not backed up yet"
+	case s.Waiting != "":
+		v.State = "waiting"
+		v.Summary = "the backup to " + s.Target + " is waiting: " + s.Waiting
+	case s.Changed:
+		v.State = "inconsistent"
+		v.Summary = "files changed during the backup to " + s.Target
 	case lostWithData:
 		v.Summary = "no backup elsewhere, only on " + s.Target
-	case s.Changed:
-		v.Summary = "files changed during the backup to " + s.Target
+	case s.pausedLong():
+		v.Summary = "backed up to " + s.Target + " with a pause of " + s.pause() + ", which copies would avoid"
+		v.Severity = workload.SeverityInfo
 	default:
 		v.Summary = "backed up to " + s.Target
 		v.Severity = workload.SeverityInfo

@@ -5,7 +5,7 @@ import { ConfirmButton, Facts, Field, html, link, Loading, Note, Page, Problem, 
 import { actionsColumn, Loaded, named, Select, Stamp, useOutcome, useRecordsStyle } from './records.js';
 import { Targets } from './volumes-targets.js';
 
-const tones = { protected: 'ok', current: 'ok', ok: 'ok', unprotected: 'warn', overdue: 'warn', failed: 'bad', blocked: 'bad', failing: 'bad', lost: 'bad' };
+const tones = { protected: 'ok', current: 'ok', ok: 'ok', unprotected: 'warn', overdue: 'warn', inconsistent: 'warn', failed: 'bad', blocked: 'bad', failing: 'bad', lost: 'bad' };
 const DiskState = ({ value }) => html`<${State} value=${value} tone=${tones[value] ?? 'busy'} />`;
 const NodeLink = ({ name }) => html`<a href=${link('nodes', name)}>${name}</a>`;
 
@@ -40,12 +40,12 @@ function Backups({ rows, error, reload }) {
   const columns = [
     { title: 'Data', cell: (b) => b.name },
     { title: 'Target', class: 'word', cell: (b) => b.target },
-    { title: 'State', cell: (b) => html`<${DiskState} value=${b.state ?? 'unknown'} /><${Note} text=${b.error} />` },
+    { title: 'State', cell: (b) => html`<${DiskState} value=${b.state ?? 'unknown'} /><${Note} text=${b.error ?? b.waiting ?? b.archive?.inconsistent} />` },
     { title: 'Last', class: 'tight', cell: (b) => (b.last ? html`<${Time} value=${b.last} />` : 'never') },
     { title: 'Size', class: 'tight', cell: (b) => bytes(b.archive?.bytes ?? b.disk_bytes) },
     rows?.some(mayRun) && actionsColumn((b) => mayRun(b) && html`
       <${ConfirmButton} label="Back up" name=${titleOf(b)} title="${titleOf(b)} now?" run=${run(b)}
-        effect="Keep this page open until the backup ends. A service that is set to stop for its backups stops meanwhile." />`),
+        effect="Keep this page open until the backup ends. Its services may be paused for a moment, or stopped if they are set to stop." />`),
   ];
   return html`
     <${Section} title="Backups">

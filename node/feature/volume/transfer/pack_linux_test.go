@@ -1,0 +1,140 @@
+package transfer
+
+import (
+	"bytes"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/feature/volume/capture"
+	"piccolo.io/piccolo/node/feature/volume/transfer/transfertest"
+)
+
+// disturb makes a random change below dir. Many of them fail, and change nothing.
+func disturb(r *rand.Rand, dir string) {
+	names := []string{"file", "zeros", "sparse", "new", "sub", "sub/hard", "sub/empty", "shared", "shared/plain", "new/x"}
+	a := filepath.Join(dir, names[r.IntN(len(names))])
+	b := filepath.Join(dir, names[r.IntN(len(names))])
+	switch r.IntN(8) {
+	case 0:
+		_ = os.RemoveAll(a)
+	case 1, 2:
+		_ = os.Rename(a, b)
+	case 3:
+		_ = os.Link(a, b)
+	case 4:
+		_ = os.Mkdir(a, 0o750)
+	case 5:
+		_ = unix.Removexattr(a, "user.binary")
+		_ = unix.Setxattr(b, "user.binary", []byte("set"), 0)
+	default:
+		_ = os.WriteFile(a, fmt.Append(nil, r.Int()), 0o644)
+	}
+}
+
+// countFiles returns what Check should: the regular files, with one name for each.
+func countFiles(t *testing.T, dir string) (files int, size int64) {
+	seen := map[uint64]bool{}
+	must(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		var st unix.Stat_t
+		if err == nil && d.Type().IsRegular() && unix.Lstat(path, &st) == nil && !seen[st.Ino] {
+			seen[st.Ino] = true
+			files++
+			size += st.Size
+		}
+		return err
+	}))
+	return files, size
+}
+
+// TestArchiveHasTheFinalState changes volumes while they are read. The first one is left alone.
+func TestArchiveHasTheFinalState(t *testing.T) {
+	t.Parallel()
+	const count = 40
+	var dirs []string
+	var volumes []capture.Volume
+	var packers []*packer
+	var archives [count]bytes.Buffer
+	paused := false
+	for i := range count {
+		dir := t.TempDir()
+		transfertest.Fill(t, dir)
+		v, err := openVolume(dir)
+		must(t, err)
+		defer v.Dir.Close()
+		p := newPacker(&archives[i])
+		random := rand.New(rand.NewPCG(1, uint64(i)))
+		v.Sink = func(c capture.Change) error {
+			if !paused && i > 0 && random.IntN(count) < i {
+				disturb(random, dir)
+			}
+			return p.add(c)
+		}
+		dirs, volumes, packers = append(dirs, dir), append(volumes, v), append(packers, p)
+	}
+	consistent, err := capture.Take(t.Context(), volumes, capture.Options{Pause: func() error { paused = true; return nil }})
+	if err != nil || !consistent {
+		t.Fatalf("consistent = %t, %v", consistent, err)
+	}
+
+	for i, dir := range dirs {
+		must(t, packers[i].close())
+		to := Place{Path: filepath.Join(t.TempDir(), "data")}
+		_, err := inProcess().Import(t.Context(), to, bytes.NewReader(archives[i].Bytes()), Options{})
+		must(t, err)
+		if got, want := transfertest.Describe(t, to.Path), transfertest.Describe(t, dir); got != want {
+			t.Errorf("volume %d was restored as:\n%s\nwant:\n%s", i, got, want)
+		}
+		files, size, err := Check(&archives[i])
+		if wantFiles, wantSize := countFiles(t, dir); files != wantFiles || size != wantSize || err != nil {
+			t.Errorf("volume %d: Check found %d files of %d bytes, %v; want %d of %d", i, files, size, err, wantFiles, wantSize)
+		}
+	}
+}
+
+// TestTarOpensAnArchiveWithDeletions runs the commands of the manual.
+func TestTarOpensAnArchiveWithDeletions(t *testing.T) {
+	t.Parallel()
+	from, to := t.TempDir(), t.TempDir()
+	exported(t, from) // skips the test without GNU tar
+	transfertest.Fill(t, from)
+	v, err := openVolume(from)
+	must(t, err)
+	defer v.Dir.Close()
+	var archive bytes.Buffer
+	p := newPacker(&archive)
+	v.Sink = p.add
+	stop := func() error {
+		must(t, os.Rename(from+"/sub", from+"/moved"), os.Remove(from+"/--help"), os.WriteFile(from+"/zeros", nil, 0))
+		return nil
+	}
+	_, err = capture.Take(t.Context(), []capture.Volume{v}, capture.Options{Pause: stop, AlwaysPause: true})
+	must(t, err, p.close())
+
+	open := exec.CommandContext(t.Context(), "sh", "-ec", `tar xp --xattrs --xattrs-include='*'
+		test ! -s ./--help
+		xargs -0 rm -rf <.piccolo-deleted
+		touch -r "$0" .`, from)
+	open.Dir = to
+	open.Stdin = &archive
+	if out, err := open.CombinedOutput(); err != nil || len(out) > 0 {
+		t.Fatalf("%v: %s", err, out)
+	}
+	if got, want := transfertest.Describe(t, to), transfertest.Describe(t, from); got != want {
+		t.Errorf("tar extracted:\n%s\nwant:\n%s", got, want)
+	}
+}
+
+// TestArchivesOfChangingVolumesAsRoot includes owners, ACLs and capabilities.
+func TestArchivesOfChangingVolumesAsRoot(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	TestArchiveHasTheFinalState(t)
+}
