@@ -59,8 +59,6 @@ type app struct {
 	secret string
 	// history lists the revisions that were seen running, oldest first.
 	history []revision
-	// backedUp means that the data has had its first backup, which stops the service at a time of Piccolo's choice.
-	backedUp bool
 	// noteMayBeRestored means that the data was restored, so that the delivery of the note may need consent.
 	noteMayBeRestored bool
 	// hasHostPath means that an earlier release has deployed ./data, possibly as a path that depends on the directory.
@@ -163,7 +161,6 @@ func (a *app) save(f file) string {
 
 // deploy deploys a file that works.
 func (a *app) deploy(f file) {
-	a.backedUp = a.backedUp && f.Copies == a.want.Copies
 	command := a.save(f)
 	out := a.run("%s", command).expect(0).out
 	// A removed app is deployed with a warning while the node with its files is lost. The user follows that advice.

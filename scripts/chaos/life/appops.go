@@ -176,7 +176,6 @@ func (a *app) rollBack() {
 	a.check()
 	to := a.history[len(a.history)-2]
 	a.mayAlert.Store(true)
-	a.backedUp = a.backedUp && to.Copies == a.want.Copies
 	between := func(r workload.App) bool {
 		return to.number < r.Revision && r.Revision < a.history[len(a.history)-1].number && !r.Failed
 	}
@@ -211,7 +210,7 @@ func (a *app) redeploy() {
 		a.awaitSilence()
 	}
 	a.releaseWeb("web")
-	a.history, a.want.web, a.backedUp = nil, "", false
+	a.history, a.want.web = nil, ""
 	a.deploy(a.edited())
 	if !hasData(a) {
 		a.findRows()
@@ -235,7 +234,6 @@ func (a *app) update() (before int) {
 
 func (a *app) backUp() {
 	a.run("backup now %s/data", a.name).expect(0)
-	a.backedUp = true
 }
 
 // restore saves the data and restores it with the flags. If exact, a row from in between must be gone.

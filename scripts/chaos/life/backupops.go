@@ -14,7 +14,7 @@ func (a *app) recreate() {
 	a.backUp()
 	a.deleteWithData()
 	a.releaseWeb("web")
-	a.history, a.want.web, a.backedUp = nil, "", false
+	a.history, a.want.web = nil, ""
 	f := a.edited()
 	f.Copies = a.oneIn(2) && a.inLab()
 	a.deploy(f)

@@ -73,7 +73,7 @@ func (a *app) mustAddRow(promise string) (row int) {
 func (a *app) isRunning() {
 	d := a.detail()
 	noneRuns := func(s workload.ServiceStatus) bool { return s.Name == "db" && s.Runs == 0 }
-	if !a.backedUp || a.disturbed.Load() || !slices.ContainsFunc(d.Services, noneRuns) {
+	if !hasData(a) || a.disturbed.Load() || !slices.ContainsFunc(d.Services, noneRuns) {
 		return
 	}
 	// A daemon restarts to change its role, and does not report meanwhile. So the database itself must answer, at once.
@@ -174,9 +174,6 @@ func (a *app) rolledBack(after int) {
 
 // keepsRunning checks that do does not restart the database.
 func (a *app) keepsRunning(do func()) {
-	if hasData(a) && !a.backedUp {
-		a.backUp()
-	}
 	a.check()
 	before := a.answer(a.Port, "start")
 	do()

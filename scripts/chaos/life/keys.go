@@ -49,6 +49,5 @@ func (u *user) replaceKeys() {
 	u.eachApp(func(a *app) {
 		a.addOperator(a.name)
 		a.piccolo("app start %s", a.name)
-		a.backedUp = false // backups begin again in a new directory
 	})
 }

@@ -56,9 +56,6 @@ func (a *app) rearrange() {
 		a.want.replicas = replicas
 		a.piccolo("app scale %s web=%d", a.name, replicas)
 	}
-	if hasData(a) && !a.backedUp {
-		a.backUp() // otherwise the first backup stops the database at any time
-	}
 	if a.oneIn(3) {
 		a.piccolo("volume move %s %s --yes", a.dataRef(), a.otherBoard())
 	}
