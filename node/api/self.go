@@ -61,6 +61,9 @@ func (s *Service) getStatus(ctx context.Context, p auth.Principal, _ op.None) (S
 			facts.ports = s.Hooks.ClosedPorts(ctx, p)
 		}
 	}
+	if s.Hooks.BackupAdvice != nil {
+		facts.general = append(facts.general, s.Hooks.BackupAdvice(st.Alerts)...)
+	}
 	st.Advice = facts.advice()
 	st.Overview = overview(facts)
 	if s.Hooks.Forecast != nil {
