@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"strings"
 
@@ -292,12 +291,6 @@ func (s *Service) FetchPlans(
 	}
 	sealed, more, err = s.Plans.SealedPlans(ctx, c.Connection, node, have)
 	return sealed, more, classified(err)
-}
-
-// operation describes the patch for the audit log.
-func (patch NodePatch) operation() string {
-	text, _ := json.Marshal(patch) // cannot fail
-	return "change node " + string(text)
 }
 
 func (s *Service) serveNodes() {

@@ -142,7 +142,7 @@ func TestWaitingBoardsAreApprovedOrRefused(t *testing.T) {
 	c.must(decide("kitchen", "Approve"))
 	b.waitFocusOnHeading("kitchen") // the button is gone
 	b.enter("Audit")
-	b.waitFor(`/change node.*\s+kitchen/.test(document.querySelector('table').innerText)`)
+	b.waitFor(`/approve node\s+kitchen/.test(document.querySelector('table').innerText)`)
 }
 
 func TestChildClusterInTheTopology(t *testing.T) {

@@ -187,7 +187,9 @@ func (m *Manager) request(ctx context.Context, term store.Term, host, directory 
 		next, err = workload.NewCertificate(text)
 	}
 	if err != nil {
-		m.opts.LogEvent(workload.Event{Kind: "Certificate", Message: host + ": " + err.Error()})
+		m.opts.LogEvent(workload.Event{
+			Kind: "Certificate", Severity: workload.SeverityWarning, Message: host + ": " + err.Error(),
+		})
 	}
 	uncanceled := context.WithoutCancel(ctx)
 	saved := m.changeCertificate(uncanceled, term, host, func(c workload.Certificate) workload.Certificate {

@@ -18,13 +18,9 @@ function useThrottled(value, paused) {
   return followed;
 }
 
-// Nodes report a severity with each event. Masters do not, so their events are matched by kind and message.
-const severities = {
-  error: /^(MajorityLost |NodeStatus NotReady|Alert \S+ is down|App app \S+ (the restart of )?revision \d+ is (Paused|Roll))/,
-  warning: /^(Alert (?!cleared:)|(EpochBegan|ImageNotFixed|VolumeProblem|VolumeSnapshotFailed|VolumeTakenOver) |VolumeCopy .* without its copy)/,
-};
-const severityOf = (e) => e.severity || (Object.keys(severities).find((s) => severities[s].test(`${e.kind} ${e.message}`)) ?? 'info');
-const isRoutine = (e) => e.severity === 'info' && ['Plan', 'Placed', 'Instance', 'Mode', 'Started'].includes(e.kind);
+// An event that a master of 1.0 recorded has no severity, so no filter hides it.
+const isAtLeast = (e, severity) => !severity || !e.severity || [severity, 'error'].includes(e.severity);
+const isRoutine = (e) => (e.severity ?? 'info') === 'info' && ['Plan', 'Placed', 'Instance', 'Mode', 'Started'].includes(e.kind);
 
 const repeats = (a, b) => a.data?.instance && a.node === b.node && a.data.instance === b.data?.instance && a.data.state === b.data.state;
 
@@ -70,8 +66,8 @@ export default function Events({ query }) {
   // The stream only triggers a refetch, because the API's list also has late events in the right order.
   const { data, error } = useLoad(`/events?${new URLSearchParams(asked)}`, [useThrottled(streamed, paused)]);
   const matches = (e) => (!kind || e.kind === kind) && `${e.kind} ${e.node ?? 'cluster'} ${e.message}`.toLowerCase().includes(search.trim().toLowerCase());
-  const rows = data?.map((e) => ({ ...e, id: `${e.at} ${e.node} ${e.message}`, severity: severityOf(e) }))
-    .filter((e) => matches(e) && (!severity || [severity, 'error'].includes(e.severity))).slice(-limit).reverse();
+  const rows = data?.map((e) => ({ ...e, id: `${e.at} ${e.node} ${e.message}` }))
+    .filter((e) => matches(e) && isAtLeast(e, severity)).slice(-limit).reverse();
   const kinds = [...new Set([...(data ?? []), ...streamed].map((e) => e.kind))].sort();
   const actions = html`<button onClick=${() => setPaused(!paused)}>${paused ? 'Resume' : 'Pause'}</button>`;
   return html`
