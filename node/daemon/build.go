@@ -287,6 +287,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 		Starting:     d.features.Starting,
 		EnsureParent: netmon.EnsureVLAN,
 		Exited:       d.exited,
+		OOMKills:     func() uint64 { return podman.OOMKills("/") },
 		Settle:       d.images.Sync,
 		Unverified:   d.images.Unverified,
 	})
