@@ -63,6 +63,8 @@ func Serve(h *feature.Host, places *place.Service, disks ...records.Input) *Serv
 		h.Reconcile(step, on|master.AppsChanged, append(disks, s.targets, places)...)
 	}
 	h.Alerts(s.alerts)
+	h.AlertsAfter(missingDelay, s.missingAlerts)
+	h.APIHooks.BackupAdvice = s.missingAdvice
 	h.Admit(s.admit)
 	places.RestoreHint = s.restoreHint
 	return s
