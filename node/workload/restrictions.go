@@ -91,7 +91,7 @@ func (a App) LostProtections(next App) (lost []string) {
 	for _, d := range a.Data() {
 		before[d.Key] = d.Protection
 	}
-	for _, d := range next.Data() {
+	for _, d := range next.WithAdopted(a).Data() {
 		was := before[d.Key]
 		now := d.Protection
 		leavesDisk := was.Copies != nil && now.Copies == nil

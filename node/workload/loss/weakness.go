@@ -143,6 +143,10 @@ func dependsOn(service, reason string) Weakness {
 
 // uncopied returns the weakness of data that has no current copy on a remaining node.
 func (s *scenario) uncopied(d located) Weakness {
+	if d.target != "" {
+		reason := "the anonymous volume at " + d.target + " has no copy"
+		return Weakness{Cause: NoCopy, Reason: reason, Remedy: protectOrDispose(d)}
+	}
 	if d.disk == nil || !d.disk.Mirrored {
 		return Weakness{Cause: NoCopy, Reason: "volume " + d.Name + " has no copy", Remedy: s.protect(d)}
 	}
@@ -160,6 +164,15 @@ func (s *scenario) uncopied(d located) Weakness {
 		w.Remedy.Text = "wait for the copy, whose progress `piccolo volume show " + ref + "` shows"
 	}
 	return w
+}
+
+// protectOrDispose returns the remedy for the anonymous volumes of a service. Only the user knows which half applies.
+func protectOrDispose(d located) Remedy {
+	service := d.app.Service(d.Services[0])
+	targets := slices.Compact(slices.Sorted(slices.Values(slices.Concat(service.Disposable, d.targets))))
+	remedy := set(workload.DisposableLine(targets...), service.Name)
+	remedy.Text = "mount a named volume with copies there, which gets the files; or, for a cache, " + remedy.Text
+	return remedy
 }
 
 // protect returns the change that keeps data without copies: copies if a deploy would accept them, or else a backup.
