@@ -33,6 +33,8 @@ type features struct {
 type file struct {
 	Tag, Config, Note string
 	Copies, ExecRule  bool
+	// Renamed gives the database's service another name. An operation that sets it must undo it.
+	Renamed bool
 }
 
 // version is what a revision of an app runs.

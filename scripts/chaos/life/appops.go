@@ -56,6 +56,7 @@ var appOperations = []appOperation{
 		f.Tag = "typo"
 		a.keepsRunning(func() { a.deployBad(f) })
 	}, false},
+	{"rename the database", 3, func(a *app) bool { return hasData(a) && labOnly(a) }, (*app).renameDatabase, false},
 	{"deploy from a slow registry", 2, nil, (*app).deploySlowly, false},
 	{"exceed a key's rights", 1, func(a *app) bool { return !a.Git }, func(a *app) {
 		f := a.edited()
@@ -146,6 +147,22 @@ func (a *app) deployBad(f file) {
 	a.mayAlert.Store(true)
 	a.run("%s", a.save(f)).expect(exitFailed)
 	a.rolledBack(before)
+}
+
+// renameDatabase hands the data to a service of another name. Either that fails and is rolled back, or it commits a row
+// and is renamed again.
+func (a *app) renameDatabase() {
+	f := a.edited()
+	f.Renamed = true
+	if a.oneIn(2) {
+		f.Config = a.fresh("bad")
+		a.deployBad(f)
+		return
+	}
+	a.deploy(f)
+	a.mustAddRow(dataStays)
+	f.Renamed = false
+	a.deploy(f)
 }
 
 // deploySlowly holds up the download of the database's image. The old container must keep working meanwhile.
