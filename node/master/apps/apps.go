@@ -563,6 +563,9 @@ func (m *Manager) CheckMasterFormat(n topology.Node) error {
 	if err != nil && m.opts.Rekeyed {
 		return err
 	}
+	if err := m.understandPublicPorts(n); err != nil {
+		return err
+	}
 	if err := understandSources(n); err != nil && m.hasSource(func(workload.Source) bool { return true }) {
 		return err
 	}

@@ -154,6 +154,18 @@ func (m *Manager) closesPorts(boards []placement.Board, plans map[string][]workl
 	})
 }
 
+// understandPublicPorts returns an error if a master would drop a limit that closes ports on a public address.
+func (m *Manager) understandPublicPorts(master topology.Node) error {
+	for _, n := range m.opts.Nodes.Values() {
+		report, _ := m.opts.Reports.Get(n.ID)
+		if n.PublicLimit() != "" && len(report.Value.PublicAddresses(n)) > 0 {
+			key := "the closed ports on the public address of " + n.Name
+			return topology.Understood([]topology.Node{master}, topology.PublicPortsFormat, key)
+		}
+	}
+	return nil
+}
+
 // overflowUnderstood returns an error naming the nodes that are too old for addresses beyond the network's range.
 func (m *Manager) overflowUnderstood() error {
 	return topology.Understood(m.opts.Nodes.Values(), topology.OverflowFormat, "a larger network")

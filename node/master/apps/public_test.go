@@ -1,6 +1,8 @@
 package apps
 
 import (
+	"encoding/json"
+	"errors"
 	"testing"
 
 	"piccolo.io/piccolo/node/host/runtest"
@@ -27,5 +29,19 @@ func TestPlanClosesPublicPortsOfAnAppOutsideTheClusterNetwork(t *testing.T) {
 	want := workload.PublicAccess{Ports: topology.NoPorts, Forwarded: true}
 	if got := plan.Value.Network; got == nil || got.Public != want {
 		t.Errorf("network = %+v, want one with the limit %+v", got, want)
+	}
+}
+
+func TestOlderMasterIsRefusedWhileItWouldOpenPublicPorts(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	board := c.ready("board")
+	c.change(board.ID, func(n *topology.Node) { n.Format, n.PublicPorts = topology.Format, topology.Unlisted })
+	older := topology.Node{Name: "old", Format: topology.PublicPortsFormat - 1}
+	runtest.OK(t, c.CheckMasterFormat(older))
+	features := map[string]json.RawMessage{workload.PublicAddressesReport: json.RawMessage(`["2001:db8::5"]`)}
+	putRow(t, c.opts.Reports, board.ID, workload.Report{Node: board.ID, Features: features})
+	if err := c.CheckMasterFormat(older); !errors.Is(err, topology.ErrOutdated) {
+		t.Errorf("got %v, want ErrOutdated", err)
 	}
 }
