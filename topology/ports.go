@@ -1,10 +1,9 @@
 package topology
 
 import (
+	"slices"
 	"strconv"
 	"strings"
-
-	"piccolo.io/piccolo/topology/lean"
 )
 
 // PortList lists the published ports that a node serves, for both TCP and UDP. It holds numbers and ranges such as
@@ -60,29 +59,31 @@ func (l PortList) With(other PortList) PortList {
 	if l == "" || other == "" {
 		return ""
 	}
-	type span struct{ first, last int }
-	var spans []span
+	var firsts, lasts []int
 	for item := range strings.SplitSeq(string(l+","+other), ",") {
 		if first, last, ok := portRange(item); ok {
-			spans = append(spans, span{first, last})
+			firsts = append(firsts, first)
+			lasts = append(lasts, last)
 		}
 	}
-	if len(spans) == 0 {
+	if len(firsts) == 0 {
 		return NoPorts
 	}
-	lean.SortFunc(spans, func(a, b span) int { return a.first - b.first })
+	// Sorting both ends separately leaves the gaps between the ranges as they are.
+	slices.Sort(firsts)
+	slices.Sort(lasts)
 	var items []string
-	for len(spans) > 0 {
-		joined := spans[0]
-		for len(spans) > 0 && spans[0].first <= joined.last+1 {
-			joined.last = max(joined.last, spans[0].last)
-			spans = spans[1:]
+	start := 0
+	for i, last := range lasts {
+		if i+1 < len(firsts) && firsts[i+1] <= last+1 {
+			continue
 		}
-		item := strconv.Itoa(joined.first)
-		if joined.last > joined.first {
-			item += "-" + strconv.Itoa(joined.last)
+		item := strconv.Itoa(firsts[start])
+		if last > firsts[start] {
+			item += "-" + strconv.Itoa(last)
 		}
 		items = append(items, item)
+		start = i + 1
 	}
 	return PortList(strings.Join(items, ","))
 }

@@ -33,6 +33,7 @@ func TestPublicPortsOpenOnlyWhatIsListed(t *testing.T) {
 		"first port":         {portLists{"", Unlisted}, "+8080", portLists{"", "8080"}},
 		"further ports":      {portLists{"", "8080,80"}, "+8081,80-81", portLists{"", "80-81,8080-8081"}},
 		"closed by Ports":    {portLists{"80,443", ""}, "+8080", portLists{"80,443,8080", ""}},
+		"nested ranges":      {portLists{"", "10-90,200"}, "+20-30,40,91", portLists{"", "10-91,200"}},
 		"no ports at all":    {portLists{NoPorts, NoPorts}, "+53", portLists{"53", "53"}},
 		"already open":       {portLists{"", AllPorts}, "+53", portLists{"", AllPorts}},
 		"list":               {portLists{"", ""}, "443", portLists{"", "443"}},
