@@ -99,8 +99,8 @@ func TestFilesFitTheirBudgets(t *testing.T) {
 		return err
 	})
 	t.Logf("the first page has %d bytes in %d files, all files have %d", first, len(seen), all)
-	if err != nil || len(seen) < 6 || first > 40_000 || all > 270_000 {
-		t.Errorf("at most 40 000 and 270 000 bytes are allowed: %v", err)
+	if err != nil || len(seen) < 6 || first > 40_000 || all > 260_000 {
+		t.Errorf("at most 40 000 and 260 000 bytes are allowed: %v", err)
 	}
 }
 
