@@ -397,6 +397,8 @@ func (s *Service) deployment(app workload.App, changed bool) Deployment {
 type ScaleRequest struct {
 	App      string         `path:"app"`
 	Replicas map[string]int `body:"json"`
+	// DryRun only returns what would start and stop.
+	DryRun bool `query:"dry_run"`
 }
 
 // ScaleApp sets the replica counts of services in a new revision. After a rollback, it starts from the running
@@ -417,19 +419,23 @@ func (s *Service) scaleApp(ctx context.Context, p auth.Principal, r ScaleRequest
 		return Deployment{}, tooManyServices("scale", name, len(replicas))
 	}
 	services := slices.Sorted(maps.Keys(replicas))
-	change := scaleText(replicas)
-	app, changed, err := s.AppRecords.ReviseApp(ctx, name, p.String(), change, func(app *workload.App) error {
+	edit := func(app *workload.App) error {
 		for _, service := range services {
 			if err := scale(app, service, replicas[service]); err != nil {
 				return err
 			}
 		}
 		return s.mayRun(ctx, p, *app)
-	})
+	}
+	if r.DryRun {
+		d, err := s.tryRevision(ctx, p, name, edit)
+		return d, noApp(name, err)
+	}
+	d, err := s.revise(ctx, p, name, scaleText(replicas), edit)
 	if err != nil {
 		return Deployment{}, noApp(name, err)
 	}
-	return s.deployment(app, changed), nil
+	return d, nil
 }
 
 func scaleText(replicas map[string]int) string {

@@ -1,41 +1,39 @@
 // Buttons that change an app. Each asks for confirmation, then calls onDone with the API's Deployment.
 import { call } from '../api.js';
-import { announce, ConfirmButton, count, Field, html, Problem, useEffect, useState } from '../ui.js';
+import { announce, ConfirmButton, count, Field, html, Problem, useState } from '../ui.js';
 import { KeptData } from './apps-kept.js';
-import { Notes, ShortPlan } from './apps-plan.js';
+import { Diff, Notes, ShortPlan } from './apps-plan.js';
+import { Preview } from './preview.js';
 import { verbatim } from './records.js';
 
 export const appPath = (name) => `/apps/${encodeURIComponent(name)}`;
 
 const post = ({ app, onDone }, verb, body = {}) => call('POST', `${appPath(app.name)}/${verb}`, body).then(onDone);
 
-// DryRun shows the plan for deploying spec. It sends one request, so change its key when spec changes.
-function DryRun({ app, spec }) {
-  const [{ deployment, error }, setAnswer] = useState({});
-  const stopped = app.state === 'Stopped';
-  useEffect(() => {
-    if (stopped) return undefined;
-    const abort = new AbortController();
-    const show = (answer) => abort.signal.aborted || setAnswer(answer);
-    const timer = setTimeout(() => call('PUT', `${appPath(app.name)}?dry_run=1`, spec, abort.signal)
-      .then((d) => show({ deployment: d }), (e) => show({ error: e })), 200);
-    return () => { clearTimeout(timer); abort.abort(); };
-  }, [stopped]);
-  if (stopped) return html`<p>The app stays stopped. The change takes effect when you start it.</p>`;
-  if (error) return html`<${Problem} error=${error} />`;
-  if (!deployment) return html`<p class="muted" aria-busy="true">Computing the plan…</p>`;
-  return html`<${ShortPlan} deployment=${deployment} /><${Notes} notes=${deployment.notes} />`;
-}
+/** @param {{stopped?: boolean, summary?: object[], missing?: string[], notes?: string[]}} deployment */
+const showPlan = (deployment) => html`
+  ${deployment.summary?.length > 0 && html`<${Diff} changes=${deployment.summary} />`}
+  ${deployment.stopped
+    ? html`<p>The app stays stopped. The change takes effect when you start it.</p>`
+    : html`<${ShortPlan} deployment=${deployment} />`}
+  <${Problem} error=${deployment.missing && `these secrets or configs do not exist: ${deployment.missing.join(', ')}`} />
+  <${Notes} notes=${deployment.notes} />`;
+
+/**
+ * DryRun previews what `post` would do with the same verb and body.
+ * @param {{app: {name: string, generation: number, state: string}, verb: string, body: object}} props
+ */
+const DryRun = ({ app, verb, body }) => html`
+  <${Preview} path="${appPath(app.name)}/${verb}" body=${body} version="${app.generation} ${app.state}" show=${showPlan} />`;
 
 function ScaleFields({ app, spec, service }) {
   const [text, setText] = useState(String(spec.services.find((s) => s.name === service)?.replicas ?? 0));
   const replicas = /^\d+$/.test(text) && Number(text) <= 1000 ? Number(text) : null;
-  const scaled = { ...spec, services: spec.services.map((s) => (s.name === service ? { ...s, replicas } : s)) };
   return html`
     <${Field} label="Instances" name="replicas" type="number" min="0" max="1000" required value=${text} onInput=${(e) => setText(e.target.value)} />
-    <div class="stack" aria-live="polite">
-      ${replicas === null ? html`<p class="muted">Enter a number from 0 to 1000.</p>` : html`<${DryRun} key=${replicas} app=${app} spec=${scaled} />`}
-    </div>`;
+    ${replicas === null
+      ? html`<p class="muted" role="status">Enter a number from 0 to 1000.</p>`
+      : html`<${DryRun} app=${app} verb="scale" body=${{ [service]: replicas }} />`}`;
 }
 
 // Scale changes a service's replica count. spec must be the running revision, which is the one the masters scale.
@@ -51,11 +49,12 @@ export function Scale(props) {
 
 export function RollBack(props) {
   const { app, spec } = props;
+  const body = { revision: spec.revision };
   return html`
     <${ConfirmButton} label="Roll back" name="Roll back to revision ${spec.revision}" title="Roll ${app.name} back to revision ${spec.revision}?"
       effect="This creates a new revision from revision ${spec.revision}. Data in volumes is not rolled back."
-      run=${() => post(props, 'rollback', { revision: spec.revision })}>
-      <div class="stack" aria-live="polite"><${DryRun} app=${app} spec=${spec} /></div>
+      run=${() => post(props, 'rollback', body)}>
+      <${DryRun} app=${app} verb="rollback" body=${body} />
     <//>`;
 }
 

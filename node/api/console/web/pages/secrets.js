@@ -26,6 +26,10 @@ function textOf({ content = '' }) {
   }
 }
 
+/** @param {string[]} users */
+const updates = (users) => `The services of ${users.join(', ')} that use it are updated. `
+  + 'If that update fails or you roll it back, the app gets the earlier content again.';
+
 // Store creates a secret or config, or replaces the content of `file`. text is the initial content.
 function Store({ kind, file, text, done }) {
   const run = async (form) => {
@@ -42,7 +46,7 @@ function Store({ kind, file, text, done }) {
     ? ' For the login of a registry, name it `registry-HOST`, with `_` before a port, and enter `USER:PASSWORD`.'
     : '';
   const effect = file
-    ? `The old content is not kept.${file.used_by?.length ? ` The services of ${file.used_by.join(', ')} that use it are updated.` : ''}`
+    ? `This replaces the content.${file.used_by?.length ? ` ${updates(file.used_by)}` : ''}`
     : `To use it, declare it under \`${kind}s\` in a Compose file, with \`external: true\`.${loginHint}`;
   return html`
     <${ConfirmButton} ...${words} effect=${effect} run=${run}>
