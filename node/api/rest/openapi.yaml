@@ -222,7 +222,7 @@ paths:
       x-permission: apps:write
   /api/v1/apps/{app}/closed-ports:
     get:
-      description: Returns a problem for each service of an app that does not listen on a published TCP port. Its severity is info if the service may still be starting. Nodes that do not respond within a second are omitted.
+      description: Returns a problem for each service of an app that does not listen on a published TCP port. Its severity is info if the service may still be starting. It also returns one for each node on which another program uses a published port. Nodes that do not respond within a second are omitted.
       operationId: checkPorts
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
@@ -263,12 +263,13 @@ paths:
       x-permission: configs:read
   /api/v1/apps/{app}/diff:
     get:
-      description: Compares two revisions. Environment values and commands are compared only if the caller may see them.
+      description: Compares two revisions. Environment values and commands are compared only if the caller may see them. A secret with another value is named, without its values.
       operationId: diffApp
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
         - {description: '`from` defaults to the last retained revision before `to` that did not fail, or else to the one before `to`.', in: query, name: from, schema: {type: integer}}
         - {description: '`to` defaults to the desired revision.', in: query, name: to, schema: {type: integer}}
+        - {description: '`rollback` compares `from` with the result of rolling it back to `to`, in which secrets may keep their values.', in: query, name: rollback, schema: {type: boolean}}
         - {$ref: '#/components/parameters/Stale'}
       responses:
         "200": {content: {application/json: {schema: {$ref: '#/components/schemas/AppDiff'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
@@ -369,7 +370,7 @@ paths:
       x-permission: logs:read
   /api/v1/apps/{app}/project:
     get:
-      description: Returns the Compose files, env files and small text files of a revision. The files of secrets, private keys, and mounted files that not everyone may read are listed without their content.
+      description: Returns the Compose files, env files and small text files of a revision. The files of secrets, private keys, and mounted files that not everyone may read are listed without their content. Only an administrator gets the unused variables that release 1.0 has kept.
       operationId: getAppProject
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
@@ -379,6 +380,22 @@ paths:
         "200": {content: {application/json: {schema: {$ref: '#/components/schemas/KeptProject'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
         default: {$ref: '#/components/responses/Problem'}
       summary: Show an app's project files
+      tags: [apps]
+      x-permission: configs:read
+  /api/v1/apps/{app}/project/diff:
+    get:
+      description: Lists the text files that differ between the projects of two revisions, with their changed lines. The files are not found if the cluster has no project for one of the revisions.
+      operationId: diffAppProject
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`from` defaults to the last retained revision before `to` that did not fail, or else to the one before `to`.', in: query, name: from, schema: {type: integer}}
+        - {description: '`to` defaults to the desired revision.', in: query, name: to, schema: {type: integer}}
+        - {description: '`rollback` compares `from` with the result of rolling it back to `to`, in which secrets may keep their values.', in: query, name: rollback, schema: {type: boolean}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/ChangedFile'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Compare two revisions' project files
       tags: [apps]
       x-permission: configs:read
   /api/v1/apps/{app}/pull:
@@ -437,10 +454,11 @@ paths:
       x-permission: apps:read
   /api/v1/apps/{app}/rollback:
     post:
-      description: Redeploys an older revision of an app as a new revision. A stopped app stays stopped.
+      description: Redeploys an older revision of an app as a new revision. A stopped app stays stopped. A secret keeps its current value, unless every revision that the rollback undoes has replaced it.
       operationId: rollBackApp
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`dry_run` only returns what would change.', in: query, name: dry_run, schema: {type: boolean}}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/RollbackRequest'}}}
         required: true
@@ -456,6 +474,7 @@ paths:
       operationId: rollBackAppWithData
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`dry_run` only returns what would change.', in: query, name: dry_run, schema: {type: boolean}}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/RollbackRequest'}}}
         required: true
@@ -657,6 +676,21 @@ paths:
       summary: Stop an app
       tags: [apps]
       x-permission: apps:write
+  /api/v1/apps/{app}/unavailable-images:
+    get:
+      description: Returns those of some images that are not in the cluster, on any node, or at a registry that the master can reach. It changes nothing. A node that does not answer is assumed to have all images.
+      operationId: listUnavailableImages
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`image` may come from a registry. `never_pulled` lists those with the pull policy never.', in: query, name: image, schema: {items: {type: string}, type: array}}
+        - {in: query, name: never_pulled, schema: {items: {type: string}, type: array}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {type: string}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: List the images that a deploy would not find
+      tags: [apps]
+      x-permission: apps:write
   /api/v1/apps/{name}/usage:
     get:
       description: 'Returns one history for each service of an app, with the sums over its instances: cpu_percent, in percent of one core, and memory_used, in MiB. Name is the service''s name, and Node is empty.'
@@ -676,7 +710,7 @@ paths:
       description: Returns the matching audit entries, oldest first.
       operationId: listAudit
       parameters:
-        - {description: '`user` is the name of a user or key, or root.', in: query, name: user, schema: {type: string}}
+        - {description: '`user` is the name of a user or key, root, or the principal of an entry.', in: query, name: user, schema: {type: string}}
         - {in: query, name: app, schema: {type: string}}
         - {in: query, name: since, schema: {format: date-time, type: string}}
         - {description: '`limit` selects only that many of the newest entries.', in: query, name: limit, schema: {minimum: 0, type: integer}}
@@ -1121,7 +1155,7 @@ paths:
       x-permission: apps:write
   /api/v1/console/session:
     delete:
-      description: Removes the cookie. It needs no authentication, so that it also works for an expired session.
+      description: Ends the session on all masters, and removes the cookie. It needs no authentication, so that it also works for an expired session.
       operationId: closeConsoleSession
       responses:
         "204": {description: No content}
@@ -2237,7 +2271,7 @@ paths:
         - {in: path, name: volume, required: true, schema: {type: string}}
         - {description: '`node` selects one copy, which may be an old one. It is required if the volume has files on several nodes.', in: query, name: node, schema: {type: string}}
         - {description: '`snapshot` selects a snapshot of a protected volume.', in: query, name: snapshot, schema: {type: string}}
-        - {description: '`stop` stops the volume''s services during the export, so that the archive is consistent.', in: query, name: stop, schema: {type: boolean}}
+        - {description: '`stop` stops the volume''s services during the whole export. Otherwise they are paused for the files that change.', in: query, name: stop, schema: {type: boolean}}
       responses:
         "200": {content: {application/octet-stream: {schema: {format: binary, type: string}}}, description: OK}
         default: {$ref: '#/components/responses/Problem'}
@@ -2636,7 +2670,7 @@ components:
         created_at: {format: date-time, type: string}
         down: {description: '`down` reports that every service is down, except for jobs that have completed.', type: boolean}
         endpoints: {items: {$ref: '#/components/schemas/Endpoint'}, type: array}
-        failing: {description: '`failing` reports that the app has an AppDown alert although its instances are ready now, as between two crashes.', type: boolean}
+        failing: {description: '`failing` reports that the app''s instances are ready now, but that one is crashing or the app has an AppDown alert.', type: boolean}
         generation: {description: '`generation` is that of the AppRecord that this status describes.', type: integer}
         instances: {items: {$ref: '#/components/schemas/Instance'}, type: array}
         log: {items: {type: string}, type: array}
@@ -2664,6 +2698,7 @@ components:
         app: {type: string}
         changes: {items: {$ref: '#/components/schemas/Difference'}, type: array}
         from: {type: integer}
+        notes: {description: '`notes` says what a rollback does with each secret that was replaced.', items: {type: string}, type: array}
         summary: {description: '`summary` is `changes` in the user''s names, for display.', items: {$ref: '#/components/schemas/Difference'}, type: array}
         to: {type: integer}
       required: [app, from, to, changes]
@@ -2684,7 +2719,7 @@ components:
         by: {type: string}
         created_at: {format: date-time, type: string}
         down: {description: '`down` reports that every service is down, except for jobs that have completed.', type: boolean}
-        failing: {description: '`failing` reports that the app has an AppDown alert although its instances are ready now, as between two crashes.', type: boolean}
+        failing: {description: '`failing` reports that the app''s instances are ready now, but that one is crashing or the app has an AppDown alert.', type: boolean}
         generation: {description: '`generation` is that of the AppRecord that this status describes.', type: integer}
         log: {items: {type: string}, type: array}
         lost_restrictions: {description: '`lost_restrictions` describes the access restrictions that an automatic rollback has removed.', items: {type: string}, type: array}
@@ -2721,9 +2756,11 @@ components:
       properties:
         bytes: {type: integer}
         deleted: {description: '`deleted` means that it is the backup of an earlier volume of the same name.', type: boolean}
+        inconsistent: {description: '`inconsistent` is the reason why the volume may never have had the state in the archive.', type: string}
         name: {description: '`name` is the file''s path in the cluster''s directory on the target.', type: string}
-        number: {description: '`number` increases with each backup of the same data. `time` is from the leader''s clock.', type: integer}
+        number: {description: '`number` increases with each backup of the same data. `time` is that of its state, by the leader''s clock.', type: integer}
         old_keys: {description: '`old_keys` is set for a backup from before the cluster got new keys. It is the cluster''s directory of that time.', type: string}
+        pause: {$ref: '#/components/schemas/Duration', description: '`pause` is how long services were paused or stopped for it.'}
         time: {format: date-time, type: string}
       required: [name, number, time, bytes]
       type: object
@@ -2773,7 +2810,7 @@ components:
       properties:
         every: {$ref: '#/components/schemas/Duration'}
         keep: {$ref: '#/components/schemas/Duration'}
-        stop: {description: '`stop` stops the services that use the data during a backup.', type: boolean}
+        stop: {description: '`stop` stops the services that use the data for the last step of a backup, instead of pausing them.', type: boolean}
         to: {description: '`to` is the name of a backup target, or empty for no backups.', type: string}
       required: [to]
       type: object
@@ -2783,14 +2820,18 @@ components:
       properties:
         app: {type: string}
         archive: {$ref: '#/components/schemas/Archive', description: '`archive` is the newest backup. A protected volume has none.'}
-        changed: {description: '`changed` means that files changed while `archive` was made, so a database in it may be unusable.', type: boolean}
+        changed: {description: '`changed` means that files changed while `archive` was made, and no pause prevented that. `archive` has the cause.', type: boolean}
         disk_bytes: {description: '`disk_bytes` is the size of the newest backup of a protected volume''s disk: its base and all later writes. It is absent until the current leader has backed up the disk.', type: integer}
         error: {description: '`error` is the reason why the last attempt failed.', type: string}
         last: {description: '`last` is when the data was last uploaded or found unchanged.', format: date-time, type: string}
         late: {type: boolean}
         name: {description: '`name` is APP/VOLUME or "cluster".', type: string}
         running: {type: boolean}
+        severity: {enum: [info, warning, error]}
+        state: {description: '`state` is running, failed, overdue, waiting, inconsistent or ok.', type: string}
+        summary: {description: '`summary` says in a few words how the backups protect the data. `severity` is info if they do.', type: string}
         target: {type: string}
+        waiting: {description: '`waiting` is the reason why a backup that is due cannot be made yet.', type: string}
       required: [name, target]
       type: object
     BackupTargetConfig:
@@ -2880,6 +2921,15 @@ components:
         reason: {description: '`reason` is set only for cut.', type: string}
         type: {enum: [put, delete, reset, synced, cut], type: string}
       required: [type]
+      type: object
+    ChangedFile:
+      additionalProperties: false
+      description: A text file that differs between two versions of a project.
+      properties:
+        change: {description: '`change` is "added", "removed" or "edited".', type: string}
+        lines: {description: '`lines` has the hunks of a unified diff for an edited file. It may be truncated.', type: string}
+        path: {type: string}
+      required: [path, change]
       type: object
     ChannelTest:
       additionalProperties: false
@@ -3122,6 +3172,7 @@ components:
         backup_at: {format: date-time, type: string}
         cause: {type: string}
         fate: {description: '`fate` is stays, follows, safe, behind, backup, empty or lost.', type: string}
+        lost_backup: {description: '`lost_backup` names the target whose backups are out of reach too, if the data is lost for that reason.', type: string}
         max_loss: {$ref: '#/components/schemas/Duration', description: '`max_loss` is the age of the acknowledged writes that a current copy may lack.'}
         name: {description: '`name` follows "APP/" on the command line. For an anonymous volume it is SERVICE:PATH.', type: string}
         node: {description: '`node` names the node that has the data afterward.', type: string}
@@ -3157,7 +3208,7 @@ components:
       additionalProperties: false
       description: A value that differs between the Compose files of two revisions.
       properties:
-        content: {description: '`content` is set instead of `from` and `to`, in a summary only. It names a file, directory or secret with new content.', type: string}
+        content: {description: '`content` is set instead of `from` and `to`. It names a shared secret or config with other content, as "secret NAME". In a summary, it also names such a file, directory or secret of the project.', type: string}
         from: {description: '`from` and `to` are YAML on one line. `from` is empty for an added key, and `to` for a removed one.', type: string}
         key: {description: '`key` is the value''s path in the file, such as services.web.environment.MODE.', type: string}
         lines: {description: '`lines` has the changed lines of `content` as the hunks of a unified diff, in a dry run only. It may be truncated.', type: string}
@@ -3240,6 +3291,7 @@ components:
         bytes: {type: integer}
         error: {description: '`error` is the reason why the files could not be read.', type: string}
         files: {description: '`files` and `bytes` count its regular files.', type: integer}
+        inconsistent: {description: '`inconsistent` is the reason why the volume may never have had the state in the backup.', type: string}
         target: {type: string}
         time: {description: '`time` is that of the state in the backup.', format: date-time, type: string}
         volume: {type: string}
@@ -3372,6 +3424,7 @@ components:
         name: {type: string}
         of: {type: string}
         project: {description: '`project` means that a secret holds files of `app`''s project, and is not one that the user has declared. It is set only in API responses.', type: boolean}
+        reserved: {description: '`reserved` means that Piccolo itself uses the secret or has used it, so only administrators may use, change or remove it. The leader sets it.', type: boolean}
         used_by: {description: '`used_by` lists the apps whose desired revision uses the file. It is set only in API responses.', items: {type: string}, type: array}
         version: {description: '`version` is random and changes whenever the content does.', type: string}
       required: [name, version, bytes, created_at, by]
@@ -3390,6 +3443,7 @@ components:
         of: {type: string}
         project: {description: '`project` means that a secret holds files of `app`''s project, and is not one that the user has declared. It is set only in API responses.', type: boolean}
         replaced: {description: '`replaced` is set if the file had other content. `updated` lists the apps whose services get the content now.', type: boolean}
+        reserved: {description: '`reserved` means that Piccolo itself uses the secret or has used it, so only administrators may use, change or remove it. The leader sets it.', type: boolean}
         updated: {items: {type: string}, type: array}
         used_by: {description: '`used_by` lists the apps whose desired revision uses the file. It is set only in API responses.', items: {type: string}, type: array}
         version: {description: '`version` is random and changes whenever the content does.', type: string}
@@ -3537,6 +3591,7 @@ components:
         started_at: {format: date-time, type: string}
         state: {enum: [Pending, Pulling, Starting, Running, Healthy, Unhealthy, BackOff, Stopping, Stopped, Idle, Failed, Lost]}
         stop_mark: {type: integer}
+        unwritten: {description: '`unwritten` lists those of them that the node watches, and to which nothing has been written.', items: {type: string}, type: array}
       required: [id, app, service, slot, revision, image, state, since, exit_code, restarts, failures]
       type: object
     Island:
@@ -3768,6 +3823,8 @@ components:
         plan_revision: {description: '`plan_revision` is the revision of the node''s latest plan, and `applied_revision` is the revision that the node has confirmed. Neither is persisted.', type: integer}
         platform: {$ref: '#/components/schemas/Platform'}
         ports: {description: '`ports` are the published ports that the node serves. Empty means all.', type: string}
+        public_addresses: {description: '`public_addresses` has one public address of the node for each `ip` version that has any. It is not persisted.', items: {type: string}, type: array}
+        public_ports: {description: '`public_ports` limits `ports` on the node''s public addresses. A new node has Unlisted. It is empty, which means no limit, if the node joined before PublicPortsFormat.', type: string}
         reached: {description: '`reached` reports whether the responding node sees this node in the gossip mesh. Only an offline node sets it, and only for other nodes.', type: boolean}
         reasons: {description: '`reasons` explains why the node is NotReady, or would be if it were not in Maintenance.', items: {$ref: '#/components/schemas/Reason'}, type: array}
         resources: {$ref: '#/components/schemas/Resources'}
@@ -3808,6 +3865,7 @@ components:
         log_level: {description: '`log_level` overrides the log level. An empty string or null removes the override.', type: [string, "null"]}
         name: {description: '`name` renames the node. The old name remains valid.', type: string}
         ports: {description: '`ports` lists the published ports that the node serves. An empty string or null means all ports.', type: [string, "null"]}
+        public_ports: {description: '`public_ports` lists the published ports that the node serves on its public addresses. A list that begins with "+" adds its ports.', type: string}
         role: {$ref: '#/components/schemas/Role', description: '`role` promotes a sub or demotes a master.'}
         status: {description: '`status` requests a state change: Maintenance, Ready (resume) or Initializing (approve a pending node).', enum: [Maintenance, Ready, Initializing]}
         supersedes: {description: '`supersedes` applies the masters'' plan to a node that has kept its own plan of this revision. It cannot be combined with other fields.', type: integer}
@@ -4227,6 +4285,7 @@ components:
       additionalProperties: false
       description: The outcome for one volume.
       properties:
+        inconsistent: {description: '`inconsistent` is the reason why the volume may never have had the restored state.', type: string}
         node: {description: '`node` is the name of the node that has the volume.', type: string}
         recreated: {description: '`recreated` means that the volume was recently created again, and that the target also has the deleted one.', type: boolean}
         replaced: {description: '`replaced` is the path on that node of the previous contents, if there were any.', type: string}
@@ -4383,7 +4442,9 @@ components:
       properties:
         autoscale: {$ref: '#/components/schemas/Autoscale'}
         depends_on: {description: '`depends_on` lists the services of the same app that must start first.', items: {type: object}, type: array}
+        disposable: {description: '`disposable` lists the paths in the container whose anonymous volumes hold no data, such as caches.', items: {type: string}, type: array}
         exclusive: {description: '`exclusive` guarantees that two instances of a slot never run at once, even during a network partition.', type: boolean}
+        image_choice: {description: '`image_choice` says who chose the digest in Spec.Image. The masters set it. It is empty if the image has no digest, and in the revisions of format 5 and older.', type: string}
         logs: {$ref: '#/components/schemas/LogTarget', description: '`logs` overrides the cluster''s log target unless it is zero.'}
         metrics: {$ref: '#/components/schemas/MetricsEndpoint', description: '`metrics` is nil if the service exposes no metrics.'}
         mode: {enum: [replicated, global]}
@@ -4450,6 +4511,7 @@ components:
       additionalProperties: false
       description: One service of an AppStatus.
       properties:
+        crashing: {description: '`crashing` counts the instances in `good` that have crashed repeatedly, and have not run steadily since.', type: integer}
         down: {description: '`down` is a sentence that names the service and the cause. It is set while no instance is ready.', type: string}
         down_code: {description: '`down_code` identifies the cause for programs.', type: string}
         down_marks: {description: '`down_marks` locates the parts of `down` that some users may not see.', type: string}
@@ -4957,6 +5019,7 @@ components:
         disk: {$ref: '#/components/schemas/DiskInfo', description: '`disk` is set for a protected volume.'}
         history: {$ref: '#/components/schemas/VolumeHistory', description: '`history` is set for a protected volume.'}
         in_use: {description: '`in_use` means that a service is running with the volume, or is about to.', type: boolean}
+        unavailable_snapshots: {description: '`unavailable_snapshots` lists the snapshots that are only on nodes that did not respond.', items: {$ref: '#/components/schemas/VolumeSnapshot'}, type: array}
       required: [in_use, copies]
       type: object
     VolumeHistory:
