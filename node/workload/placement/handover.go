@@ -19,7 +19,13 @@ func (p *planner) handOver(a *app) {
 	for changes := -1; changes != p.changes; {
 		changes = p.changes
 		for _, old := range a.formerWriters() {
-			if heir := old.heir(); heir != nil {
+			heir := old.heir()
+			if heir == nil {
+				continue
+			}
+			// A planned stop is immediate, so it waits here for the heir's image. Otherwise the node waits for that.
+			tooEarly := old.mustConfirmHandover() && !old.Instance.Stopped && heir.mayLackImage()
+			if !tooEarly {
 				p.endForHandover(old, heir)
 			}
 		}
@@ -40,6 +46,24 @@ func (p *planner) endForHandover(old, heir *item) {
 	old.stopping = why
 	if !s.gone || !p.leavesLater(old) {
 		p.release(old, why)
+	}
+}
+
+// stopForHandover stops an instance in its plan, unless its replacement would fit nowhere.
+func (p *planner) stopForHandover(old *item, b *budget) {
+	sl := old.slot
+	s := sl.service
+	q := request{slot: sl, def: &s.def, volumes: s.app.def.Volumes, instead: old}
+	if s.def.Mode == workload.ModeGlobal {
+		q.only = old.board
+	}
+	if to, why := p.find(q); to == nil {
+		p.wait(sl, s.instance(sl, &s.def, s.app.def), why)
+		p.unplaced(s.app, sl, why)
+		return
+	}
+	if old.Instance.Stopped || b.reserve(old, true) {
+		old.stopping = "it hands over its data"
 	}
 }
 
@@ -97,6 +121,14 @@ func (it *item) awaitsCreation() bool {
 	return it.want && it.status.Container == "" && !it.status.Completed && !it.idle()
 }
 
+// mayLackImage reports whether the instance's node may still have to get its image. A node checks the image before it
+// reports what else the instance waits for.
+func (it *item) mayLackImage() bool {
+	st := it.status
+	unchecked := st.State == workload.StatePending && st.Reason == ""
+	return !it.known || unchecked || st.State == workload.StatePulling || st.State == workload.StateBackOff
+}
+
 // takesDataOf reports whether the instance writes to files that old hands over, on its node or on a file server.
 func (it *item) takesDataOf(old *item) bool {
 	handedOver := old.handsOver()
@@ -125,7 +157,7 @@ func (it *item) mayStillWrite() bool {
 	if it.board.Lost {
 		return it.board.Answering[it.ID] || it.Exclusive && !it.board.Released
 	}
-	return !it.stopConfirmed()
+	return !it.stopConfirmed() || !it.toStop()
 }
 
 // findHandovers lists the instances that are still planned although they hand over data.
@@ -142,12 +174,12 @@ func (p *planner) findHandovers() {
 // holdForHandover returns why the instance's container must not be created yet, or "". An instance of another app
 // counts only once it is stopping: until then, the two Compose files share the data.
 func (p *planner) holdForHandover(it *item) string {
-	if !it.awaitsCreation() {
+	if it.status.Container != "" || it.status.Completed || it.idle() {
 		return ""
 	}
 	for _, old := range p.handingOver {
 		switch {
-		case !it.takesDataOf(old):
+		case old.slot.service == it.slot.service, !it.takesDataOf(old):
 		case old.App == it.App:
 			return "waiting for " + old.Service + " on " + old.board.Node.Name + " to release its data"
 		case old.stopping != "":

@@ -15,7 +15,7 @@ func (s *sim) writersOf(source string) map[string]bool {
 		for _, c := range b.runs {
 			stopped := c.ending && c.ended()
 			for _, m := range c.Spec.Mounts {
-				if m.Source == source && c.runs() && !stopped {
+				if m.Source == source && c.started && c.runs() && !stopped {
 					services[c.App+"/"+c.Service] = true
 				}
 			}
@@ -66,6 +66,11 @@ func TestDataHasOneWriterDuringAChange(t *testing.T) {
 				"failed rename": {
 					[]workload.Service{svc("a", "v1", writesTo(x))},
 					[]workload.Service{svc("b", "bad-crash", writesTo(x))},
+					workload.RolloutRolledBack, "a",
+				},
+				"no room for the former writer": {
+					[]workload.Service{svc("a", "v1", writesTo(x))},
+					[]workload.Service{svc("a", "v2", memory(1<<20)), svc("b", "v1", writesTo(x))},
 					workload.RolloutRolledBack, "a",
 				},
 				"to a new dependency": {

@@ -71,6 +71,8 @@ type simContainer struct {
 	// keeps the old one until it is back and the new one works.
 	waiting []string
 	noImage bool
+	// started: the plan has let it run at some time.
+	started bool
 }
 
 func newSim(nodes ...topology.Node) *sim {
@@ -226,6 +228,7 @@ func (b *simBoard) work() {
 			b.runs[i.ID] = c
 		}
 		c.Instance = i
+		c.started = c.started || !i.Stopped
 		c.age++
 	}
 	if b.mute--; b.mute < 0 {
@@ -267,7 +270,7 @@ func (b *simBoard) inTheWay(i workload.Instance) bool {
 func (b *simBoard) report() {
 	b.Statuses = map[string]workload.InstanceStatus{}
 	for _, i := range b.seen {
-		b.Statuses[i.ID] = workload.InstanceStatus{ID: i.ID, App: i.App, Service: i.Service, Slot: i.Slot, State: workload.StatePending, Halted: i.Stopped, StopMark: i.StopMark}
+		b.Statuses[i.ID] = workload.InstanceStatus{ID: i.ID, App: i.App, Service: i.Service, Slot: i.Slot, State: workload.StatePending, Reason: i.Hold, Halted: i.Stopped, StopMark: i.StopMark}
 	}
 	for id, c := range b.runs {
 		st := c.status()

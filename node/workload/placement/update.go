@@ -201,9 +201,7 @@ func (p *planner) replace(old *item, b *budget) {
 	s := old.slot.service
 	of := s.app.def
 	if old.mustConfirmHandover() && !old.stopConfirmed() {
-		if old.Instance.Stopped || b.reserve(old, true) {
-			old.stopping = "it hands over its data"
-		}
+		p.stopForHandover(old, b)
 		return
 	}
 	better := cmp.Or(p.nodeWithMorePeers(old), p.nodeForRestart(old))
