@@ -124,7 +124,8 @@ func (s *Service) whyNoAdoption() string {
 	return ""
 }
 
-// revise adopts all volumes of an app that are due in one revision, so that their services restart only once.
+// revise adopts the due volumes of one service in a revision, so that it restarts only once. With a second service, the
+// failure of either would return the other to its anonymous volume, without what it has written since the copy.
 func (s *Service) revise(ctx context.Context, w records.Writer, app workload.App) error {
 	due := slices.DeleteFunc(s.All(), func(v Volume) bool {
 		_, step := s.adoptionStep(v)
@@ -133,6 +134,8 @@ func (s *Service) revise(ctx context.Context, w records.Writer, app workload.App
 	if len(due) == 0 {
 		return nil
 	}
+	service := due[0].Service
+	due = slices.DeleteFunc(due, func(v Volume) bool { return v.Service != service })
 	var names []string
 	change := apps.Change{By: workload.AdoptedBy, Reason: "protect anonymous volumes", Writer: w}
 	next, _, err := s.h.Deployer().ReviseApp(ctx, app.Name, change, func(current *workload.App) error {
