@@ -264,7 +264,10 @@ func (x *extractor) reopenDir(name string) error {
 			if key == "" || key == "security.selinux" {
 				continue
 			}
-			if err := unix.Lremovexattr(path, key); err != nil {
+			err := unix.Lremovexattr(path, key)
+			// A file system can list attributes of its own, such as system.nfs4_acl, that cannot be removed.
+			builtIn := errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENODATA)
+			if err != nil && !builtIn {
 				return fmt.Errorf("remove attribute %.80q: %w", key, err)
 			}
 		}
