@@ -28,12 +28,17 @@ func EnvFiles(p keptproject.Project) []string {
 	return slices.Sorted(maps.Keys(findUses(p, writtenValues(p)).envFiles))
 }
 
-// writtenValues returns the unexpanded values of a project's variables.
+// writtenValues returns the values of a project's variables. It expands only one that refers to itself, as in
+// STAGE=${STAGE:-prod}, because that means its earlier value.
 func writtenValues(p keptproject.Project) map[string]string {
 	values := map[string]string{}
 	for _, file := range slices.Concat(dotEnvFiles(p), []string{".env"}, p.Options.EnvFiles, []string{VariablesFile}) {
 		for name, value := range envfile.Values(p.File(file).Text) {
-			values[name] = strings.Trim(value, `"'`)
+			value = strings.Trim(value, `"'`)
+			if slices.Contains(envfile.References(value), name) {
+				value = (&uses{values: values}).expand(value)
+			}
+			values[name] = value
 		}
 	}
 	return values

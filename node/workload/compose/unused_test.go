@@ -97,10 +97,11 @@ func TestProjectKeepsOnlyTheVariablesThatItUses(t *testing.T) {
 }
 
 func TestEnvFileThatAServiceReceivesStaysWhole(t *testing.T) {
-	const env = "# a comment\nFILE=.env\nA=1\n"
+	const env = "# a comment\nFILE=.env\nOWN=${OWN:-.env}\nA=1\n"
 	for _, keys := range []string{
 		"env_file: .env",
 		"env_file: [{path: '${PWD}/${FILE}'}]",
+		"env_file: '${OWN}'",
 		"label_file: [.env]",
 		"configs: [c]",
 		"volumes: ['./.env:/app/.env:ro']",
