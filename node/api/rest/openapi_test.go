@@ -294,6 +294,7 @@ func daemonExchanges() []exchange {
 	const recipient = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj"
 	return []exchange{
 		{"GET", "/api/v1/forecast", "", "", 200},
+		{"GET", "/api/v1/apps/{app}/unavailable-images", "/api/v1/apps/shop/unavailable-images?never_pulled=web:1", "", 200},
 		{"GET", "/api/v1/clusters", "", "", 200},
 		{"POST", "/api/v1/clusters/register", "", `{"id":"c-3","name":"barn","token":"t","credential":"` + auth.HashSecret("c") + `"}`, 403},
 		{"GET", "/api/v1/clusters/{cluster}", "/api/v1/clusters/farm", "", 200},
