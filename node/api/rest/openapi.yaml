@@ -521,6 +521,7 @@ paths:
       operationId: scaleApp
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`dry_run` only returns what would start and stop.', in: query, name: dry_run, schema: {type: boolean}}
       requestBody:
         content: {application/json: {schema: {additionalProperties: {maximum: 1000, minimum: 0, type: integer}, type: object}}}
         required: true
