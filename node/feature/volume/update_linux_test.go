@@ -67,3 +67,15 @@ func TestUpdateOfAClientHasASnapshot(t *testing.T) {
 		}
 	}
 }
+
+func TestUpdateFollowsOneThatHasNotServed(t *testing.T) {
+	c, writer, _ := startProtected(t)
+	writer.commit(nil)
+	writer.slow.Store(true)
+	for _, image := range []string{"localhost/db:2", "localhost/db:3"} {
+		c.update(image, "")
+		if got := c.awaitImage(image, "update-"); len(got) == 0 {
+			t.Errorf("%s: got no snapshot, want at least one", image)
+		}
+	}
+}

@@ -49,6 +49,9 @@ type Service struct {
 	mu sync.Mutex
 	// trials holds, by disk ID, the updates whose services this leader has not seen serving since their snapshot.
 	trials map[string]trial
+
+	// failingMu is separate from mu, because homes takes it: the holder of mu asks for instances, which calls homes.
+	failingMu sync.Mutex
 	// failing holds, by disk ID, the updates whose snapshot this leader could not take yet.
 	failing map[string]failingSnapshot
 }

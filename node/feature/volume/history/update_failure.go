@@ -22,7 +22,7 @@ type failingSnapshot struct {
 
 // recordFailure records a failed attempt to take the snapshot for a revision, and returns err.
 func (s *Service) recordFailure(r disk.Record, app workload.App, err error) error {
-	s.mu.Lock()
+	s.failingMu.Lock()
 	f := s.failing[r.ID]
 	first := f.revision != app.Revision
 	if first {
@@ -34,7 +34,7 @@ func (s *Service) recordFailure(r disk.Record, app workload.App, err error) erro
 			r.Volumes[0].Name, api.Classify(err).Message)
 	}
 	s.failing[r.ID] = f
-	s.mu.Unlock()
+	s.failingMu.Unlock()
 
 	if first {
 		s.warn(r, err, "the update waits for its snapshot")
@@ -47,8 +47,8 @@ func (s *Service) recordFailure(r disk.Record, app workload.App, err error) erro
 
 // snapshotFailure returns why the update to a revision fails, or "".
 func (s *Service) snapshotFailure(id string, revision int) string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.failingMu.Lock()
+	defer s.failingMu.Unlock()
 	if f := s.failing[id]; f.revision == revision {
 		return f.failure
 	}
@@ -56,7 +56,7 @@ func (s *Service) snapshotFailure(id string, revision int) string {
 }
 
 func (s *Service) forgetFailure(id string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.failingMu.Lock()
+	defer s.failingMu.Unlock()
 	delete(s.failing, id)
 }
