@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -56,7 +57,10 @@ func manPage(m release.Manifest, help helpFunc) ([]byte, error) {
 		return nil, errors.New("cannot generate the man page: found no commands in piccolo --help")
 	}
 	page.WriteString(".SH COMMANDS\n")
-	for _, command := range commands {
+	for i, command := range commands {
+		if slices.Index(commands, command) < i { // the overview lists it in two groups
+			continue
+		}
 		if err := writeCommand(&page, command, help); err != nil {
 			return nil, err
 		}
