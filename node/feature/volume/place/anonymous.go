@@ -15,10 +15,11 @@ func AnonymousOf(app, service string) workload.Data {
 	return workload.Data{Key: workload.AnonymousKey(app, service), App: app, Name: service, Services: []string{service}}
 }
 
-// splitAnonymous is the inverse of workload.AnonymousKey. Other keys have no slash, or a colon before it.
+// splitAnonymous is the inverse of workload.AnonymousKey. Other keys have no slash, or a colon or nothing
+// before it.
 func splitAnonymous(key string) (app, service string, ok bool) {
 	app, service, ok = strings.Cut(key, "/")
-	return app, service, ok && !strings.Contains(app, ":")
+	return app, service, ok && app != "" && !strings.Contains(app, ":")
 }
 
 // forgetArrived deletes the Location of a service's anonymous volumes once the service has arrived there. From then on
