@@ -2,6 +2,7 @@ package apps
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"piccolo.io/piccolo/node/host/runtest"
@@ -29,6 +30,13 @@ func replaceThenDeploy(t *testing.T, next workload.App) (*cluster, topology.Node
 	c.until(workload.RolloutDone, board)
 	c.mustPutFile(workload.KindSecret, "password", "new")
 	c.mustPutApp(next)
+	// A report for the plan of revision 2 would show that the new value works.
+	runtest.Until(t, "revision 3 is planned", func() bool {
+		record, _ := c.apps.Get("shop")
+		plan, _ := c.opts.Plans.Get(board.ID)
+		isNext := func(i workload.Instance) bool { return i.Revision == 3 }
+		return record.Value.Revision == 3 && slices.ContainsFunc(plan.Value.Instances, isNext)
+	})
 	return c, board
 }
 
