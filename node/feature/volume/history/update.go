@@ -150,7 +150,8 @@ func (s *Service) prepareUpdate(ctx context.Context, w records.Writer, r disk.Re
 		s.forgetFailure(r.ID)
 		return w.Commit(ctx, s.updates.Put(r.ID, row.Revision, next))
 	}
-	if !known || r.Phase == state.Creating || sameUsers && (sameApp || sameRevision) {
+	replacesNothing := sameUsers && (sameApp || sameRevision)
+	if !known || r.Phase == state.Creating || replacesNothing {
 		return save(ctx)
 	}
 	record, rollout, _ := s.h.Rollout(r.App)

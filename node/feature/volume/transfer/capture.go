@@ -92,7 +92,7 @@ func Capture(ctx context.Context, h *feature.Host, node topology.Node, o Capture
 type servicePause struct {
 	CaptureOptions
 	host *feature.Host
-	// undo has the steps that end it. stopped is when the services were told to stop, if they were.
+	// undo has the steps that end it. stopped is when the services' stop was requested, if it was.
 	undo    []func()
 	stopped time.Time
 }
