@@ -71,21 +71,21 @@ type Deployer interface {
 }
 
 // Status returns the master's Status.
-func (h *Host) Status() Status { return h.master.Apps() }
+func (h *Host) Status() Status { return h.apps }
 
 // Revisions returns the master's Revisions.
-func (h *Host) Revisions() Revisions { return h.master.Apps() }
+func (h *Host) Revisions() Revisions { return h.apps }
 
 // Planner returns the master's Planner.
-func (h *Host) Planner() Planner { return h.master.Apps() }
+func (h *Host) Planner() Planner { return h.apps }
 
 // Images returns the master's Images.
-func (h *Host) Images() Images { return h.master.Apps() }
+func (h *Host) Images() Images { return h.apps }
 
 // Deployer returns the master's Deployer.
-func (h *Host) Deployer() Deployer { return h.master.Apps() }
+func (h *Host) Deployer() Deployer { return h.apps }
 
 // File returns a secret or config with its content.
 func (h *Host) File(kind workload.FileKind, name string) (workload.File, error) {
-	return h.master.Apps().File(kind, name)
+	return h.apps.File(kind, name)
 }

@@ -23,8 +23,7 @@ import (
 // is stored and Fresh has returned, Users can only shrink.
 func (h *Host) Homes(homes func() map[string]workload.Home) {
 	if h.master != nil {
-		hooks := &h.master.Apps().Hooks
-		hooks.Homes = append(hooks.Homes, homes)
+		h.appHooks.Homes = append(h.appHooks.Homes, homes)
 	}
 }
 
@@ -37,30 +36,28 @@ func (h *Host) Plan(name string, plan func(node string) any) {
 // PlanWith is like Plan for parts that depend on the instances of the new plans. plan must not modify the instances.
 func (h *Host) PlanWith(name string, plan apps.PlanHook) {
 	if h.master != nil {
-		h.master.Apps().Hooks.Plans[name] = plan
+		h.appHooks.Plans[name] = plan
 	}
 }
 
 // Replan causes a schedule, which a change of an Unplanned record does not.
 func (h *Host) Replan() {
 	if h.master != nil {
-		h.master.Apps().Replan()
+		h.apps.Replan()
 	}
 }
 
 // Admit lets a feature refuse a deploy, dry run, scaling or rollback before anything changes.
 func (h *Host) Admit(check func(workload.App) error) {
 	if h.master != nil {
-		hooks := &h.master.Apps().Hooks
-		hooks.Admit = append(hooks.Admit, check)
+		h.appHooks.Admit = append(h.appHooks.Admit, check)
 	}
 }
 
 // KeepImages protects images from removal. users names what needs the image with a digest, and must not block.
 func (h *Host) KeepImages(users func(digest string) []string) {
 	if h.master != nil {
-		hooks := &h.master.Apps().Hooks
-		hooks.ImageUsers = append(hooks.ImageUsers, users)
+		h.appHooks.ImageUsers = append(h.appHooks.ImageUsers, users)
 	}
 }
 
@@ -96,32 +93,32 @@ func Reported[T any](h *Host, node, name string) (T, bool) {
 // Apps returns the revisions that the apps run or are changing to, sorted by name. For an app that was rolled back
 // automatically, that is the earlier revision. An app whose revision is unreadable is omitted.
 // The revisions must not be modified.
-func (h *Host) Apps() []workload.App { return h.master.Apps().Standing() }
+func (h *Host) Apps() []workload.App { return h.apps.Standing() }
 
 // Rollout returns an app's record and rollout, or false if there is no such app.
 func (h *Host) Rollout(app string) (workload.AppRecord, workload.Rollout, bool) {
-	return h.master.Apps().Rollout(app)
+	return h.apps.Rollout(app)
 }
 
 // Candidates returns the IDs of the Ready nodes that can run the given services together, regardless of their data.
 // Nodes that already run them come first, then a node that they are pinned to. The app need not be deployed.
 func (h *Host) Candidates(app workload.App, services []string) []string {
-	return h.master.Apps().Candidates(app, services)
+	return h.apps.Candidates(app, services)
 }
 
 // Users returns the IDs of the nodes, including lost ones, on which an instance that mounts the data with the given key
 // is planned to run or is not known to have stopped.
-func (h *Host) Users(key string) []string { return h.master.Apps().Users(key) }
+func (h *Host) Users(key string) []string { return h.apps.Users(key) }
 
 // Outlives reports whether an app still runs on a node that is lost only because its daemon is stopped or restarting.
 // No change is signaled when that ends.
-func (h *Host) Outlives(n topology.Node, app string) bool { return h.master.Apps().Outlives(n, app) }
+func (h *Host) Outlives(n topology.Node, app string) bool { return h.apps.Outlives(n, app) }
 
 // MissingData returns the app data that was on removed nodes and has not returned.
-func (h *Host) MissingData() []workload.LeftData { return h.master.Apps().MissingData() }
+func (h *Host) MissingData() []workload.LeftData { return h.apps.MissingData() }
 
 // Addresses returns the floating addresses, with the nodes that hold them or could.
-func (h *Host) Addresses() []workload.ClusterAddress { return h.master.Apps().Addresses.Addresses() }
+func (h *Host) Addresses() []workload.ClusterAddress { return h.addresses() }
 
 // Stats returns the usage of the containers on the given nodes, by container ID. It omits nodes that do not respond.
 func (h *Host) Stats(ctx context.Context, nodes []topology.Node) map[string]workload.ContainerStats {
@@ -133,7 +130,7 @@ func (h *Host) Stats(ctx context.Context, nodes []topology.Node) map[string]work
 func (h *Host) Audited(ctx context.Context, e auth.AuditEntry) context.Context {
 	e.At = h.Now()
 	e.Outcome = auth.OutcomeOK
-	ctx, _ = h.master.Audit().Attach(ctx, e)
+	ctx, _ = h.audit.Attach(ctx, e)
 	return ctx
 }
 

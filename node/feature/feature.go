@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/pki"
@@ -63,7 +64,13 @@ type Host struct {
 	DescribeData  func(*loss.Cluster)
 	ExpectedDisks func(workload.App) []loss.Disk
 
-	master  *master.Master
+	// These are nil on a sub.
+	master    controlPlane
+	apps      appManager
+	appHooks  *apps.Hooks
+	audit     auditLog
+	addresses func() []workload.ClusterAddress
+
 	streams api.Streams
 	service *api.Service
 }
@@ -76,7 +83,6 @@ func NewHost(s *api.Service, m *master.Master) *Host {
 		Hooks:   &master.Hooks{},
 		Now:     s.Now,
 		Logger:  s.Logger,
-		master:  m,
 		service: s,
 	}
 	h.Backups = s.Backups
@@ -89,6 +95,11 @@ func NewHost(s *api.Service, m *master.Master) *Host {
 	h.DescribeData = func(*loss.Cluster) {}
 	h.ExpectedDisks = func(workload.App) []loss.Disk { return nil }
 	if m != nil {
+		h.master = m
+		h.apps = m.Apps()
+		h.appHooks = &m.Apps().Hooks
+		h.audit = m.Audit()
+		h.addresses = m.Apps().Addresses.Addresses
 		h.Store = m.Store()
 		h.Hooks = &m.Hooks
 		h.APIHooks = &s.Hooks
@@ -108,7 +119,9 @@ func Open[T any](h *Host, k records.Kind) *records.Set[T] {
 	if h.master == nil {
 		return nil
 	}
-	return master.Open[T](h.master, k)
+	set, table := records.New[T](h.master.RecordOptions(), k)
+	h.master.AddSet(k, set, table, set.Fence)
+	return set
 }
 
 // OpenDirect is like Open for records that are always read from the store, such as credentials.
@@ -116,7 +129,7 @@ func OpenDirect[T any](h *Host, k records.Kind) *records.Direct[T] {
 	if h.master == nil {
 		return nil
 	}
-	return master.OpenDirect[T](h.master, k)
+	return records.NewDirect[T](h.master.RecordOptions(), k)
 }
 
 // reconcilePause is the minimum interval between the steps of Reconcile, which coalesces bursts of changes.

@@ -52,23 +52,13 @@ func (m *Master) Add(c Controller) {
 	}
 }
 
-// Open returns the records of a kind, and adds their mirror. It must be called before Run.
-func Open[T any](m *Master, k records.Kind) *records.Set[T] {
-	set, table := records.New[T](m.recordOptions(), k)
-	m.addSet(k, set, table, set.Fence)
-	return set
-}
-
-// OpenDirect returns the records of a kind that has no mirror.
-func OpenDirect[T any](m *Master, k records.Kind) *records.Direct[T] {
-	return records.NewDirect[T](m.recordOptions(), k)
-}
-
-func (m *Master) recordOptions() records.Options {
+// RecordOptions returns the options with which a feature opens its records.
+func (m *Master) RecordOptions() records.Options {
 	return records.Options{Store: m.opts.Store, Masters: m.nodes.Masters, Logger: m.opts.Logger}
 }
 
-func (m *Master) addSet(k records.Kind, set records.Input, table mirror.Any, fence func() store.Op) {
+// AddSet adds the mirror of a feature's records. It must be called before Run.
+func (m *Master) AddSet(k records.Kind, set records.Input, table mirror.Any, fence func() store.Op) {
 	m.Add(Controller{Mirrors: []mirror.Any{table}})
 	change := RecordsChanged
 	if !k.Unplanned {
