@@ -13,11 +13,13 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/BurntSushi/toml"
 	"go.podman.io/image/v5/docker/reference"
 	"go.podman.io/image/v5/pkg/sysregistriesv2"
 	"go.podman.io/image/v5/types"
@@ -606,13 +608,40 @@ func findRegistry(config, name string) (best *sysregistriesv2.Registry, _ error)
 		if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		only := &types.SystemContext{SystemRegistriesConfPath: file, SystemRegistriesConfDirPath: os.DevNull}
+		only := &types.SystemContext{SystemRegistriesConfPath: file, SystemRegistriesConfDirPath: noDropIns}
 		entry, err := sysregistriesv2.FindRegistry(only, name)
+		if _, invalid := errors.AsType[*sysregistriesv2.InvalidRegistries](err); invalid {
+			entry, err = findInFirstFormat(file, name, err)
+		}
 		if err != nil {
 			return nil, err
 		}
 		if entry != nil && (best == nil || len(entry.Prefix) >= len(best.Prefix)) {
 			best = entry
+		}
+	}
+	return best, nil
+}
+
+// noDropIns is a directory that cannot exist.
+const noDropIns = "/proc/self/no-drop-ins"
+
+// findInFirstFormat is findRegistry for a file with tables such as [registries.insecure], which Podman 4 and 5 read but
+// the library rejects. For any other file it returns the library's error.
+func findInFirstFormat(file, name string, rejection error) (best *sysregistriesv2.Registry, _ error) {
+	var first sysregistriesv2.V1RegistriesConf
+	if _, err := toml.DecodeFile(file, &first); err != nil || reflect.ValueOf(first).IsZero() {
+		return nil, rejection
+	}
+	conf, err := first.ConvertToV2()
+	if err != nil {
+		return nil, err
+	}
+	for _, entry := range conf.Registries {
+		rest, begins := strings.CutPrefix(name, entry.Prefix)
+		matches := begins && (rest == "" || strings.ContainsAny(rest[:1], "/:@"))
+		if matches && (best == nil || len(entry.Prefix) > len(best.Prefix)) {
+			best = &entry
 		}
 	}
 	return best, nil

@@ -54,6 +54,26 @@ blocked = true
 	}
 }
 
+// Podman 4 and 5 also read the first format of the file.
+func TestRegistriesConfInItsFirstFormat(t *testing.T) {
+	dir := t.TempDir()
+	const conf = `
+[registries.insecure]
+registries = ["nas.lan:5000"]
+[registries.block]
+registries = ["bad.example"]
+`
+	ok(t, os.WriteFile(filepath.Join(dir, "registries.conf"), []byte(conf), 0o600))
+	for name, insecure := range map[string]bool{"nas.lan:5000/app:1": true, "nas.lan:50001/app:1": false} {
+		if got, err := Sources(dir, name); err != nil || len(got) != 1 || got[0] != (Source{name, insecure}) {
+			t.Errorf("%s comes from %v, %v; want insecure=%v", name, got, err, insecure)
+		}
+	}
+	if _, err := Sources(dir, "bad.example/app:1"); !errors.Is(err, ErrBlocked) {
+		t.Errorf("a blocked one: %v, want ErrBlocked", err)
+	}
+}
+
 // TestPodmanLoginsAreKept: what 'podman login' has kept is not lost when piccolo adds a login.
 func TestPodmanLoginsAreKept(t *testing.T) {
 	root := t.TempDir()
