@@ -72,6 +72,7 @@ type attached struct {
 	ID, ConmonPidFile string
 	State             struct{ Status string }
 	ResolvConfPath    string
+	HostsPath         string
 	NetworkSettings   struct {
 		SandboxKey string // path of the network namespace
 		Networks   map[string]struct{ Gateway netip.Addr }
@@ -90,6 +91,8 @@ func (c attached) awaitsCleanup() bool {
 	return bytes.Contains(command, []byte(c.ID))
 }
 
+func shellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
+
 // replyTable is a routing table inside the container.
 const replyTable = "7947"
 
@@ -101,9 +104,8 @@ func (c attached) script(r Routes) (string, error) {
 	}
 	var b strings.Builder
 	w := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
-	quote := func(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 	if r.Filter != "" {
-		w("nft %s", quote(r.Filter))
+		w("nft %s", shellQuote(r.Filter))
 	}
 	if r.Via == "" {
 		return b.String(), nil
@@ -112,7 +114,7 @@ func (c attached) script(r Routes) (string, error) {
 		w("ip route replace %s via %s", to, via)
 	}
 	if c.ResolvConfPath != "" { // Podman 4.3 lists only the `dns:` servers if any are set; keep those
-		file := quote(c.ResolvConfPath)
+		file := shellQuote(c.ResolvConfPath)
 		w("if grep -qxF 'nameserver %[1]s' %[2]s; then "+
 			"{ grep -v ^nameserver %[2]s || :; echo 'nameserver %[1]s'; } >%[2]s.new; "+
 			"cmp -s %[2]s.new %[2]s || cat %[2]s.new >%[2]s; fi", via, file)

@@ -42,8 +42,8 @@ type Instance struct {
 	Networks map[string]Network `json:"networks,omitempty"`
 	// Host is the container's host number in its subnets of the cluster network, or 0.
 	Host int `json:"host,omitempty"`
-	// Range is the address range of the cluster network, if the instance is on it. Only the node sets it; see
-	// Plan.OnNode.
+	// Range is the address range of the cluster network, if the instance is on it or on the host network. Only the node
+	// sets it; see Plan.OnNode.
 	Range topology.NetworkRange `json:"-"`
 	// DependsOn is enforced by the node for the instances in its own plan. Hold, if set, explains why the container
 	// must not be created yet: it waits for a dependency on another node.

@@ -316,6 +316,7 @@ func (n ClusterNetwork) place(i *Instance) {
 	joined := i.ClusterNetworks()
 	if len(joined) > 0 || i.Spec.NetworkMode == "host" {
 		i.Spec.ExtraHosts = n.hosts(*i)
+		i.Range = n.Range
 	}
 	if len(joined) > 0 && len(joined) < len(i.Spec.Networks) { // the first network gets the default route
 		routed := func(use NetworkUse) bool { return !i.Networks[use.Name].Internal }
@@ -349,7 +350,6 @@ func (n ClusterNetwork) place(i *Instance) {
 		}
 	}
 	if len(joined) > 0 {
-		i.Range = n.Range
 		clusterWide := func(p PublishedPort) bool { return p.HostPort > 0 && !p.OwnNode }
 		i.Spec.Ports = slices.DeleteFunc(slices.Clone(i.Spec.Ports), clusterWide)
 	}

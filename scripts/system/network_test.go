@@ -3,6 +3,7 @@
 package system
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -50,6 +51,7 @@ func TestNetworkOfBoards(t *testing.T) {
 	c.deploy(street, ok("3 of 3 instances are ready", "http://10.77.0.11:8000  web on every node"))
 	c.deploy(stranger, ok("1 of 1 instances are ready"))
 	c.chapter("names", (*cluster).reachesByName)
+	c.chapter("rename", (*cluster).namesFollowRename)
 	c.chapter("ports", func(c *cluster) {
 		c.reaches(c.Boards(), "http://localhost:8000/", "http://[::1]:8000/", "http://10.77.0.13:8000/")
 	})
@@ -114,6 +116,41 @@ func (c *cluster) reachesByName() {
 	if got := c.Switch().Do("sh", "-c", "ip route replace "+service[1]+" via 10.77.0.12 && curl -sS --max-time 2 http://"+service[1]+":8080/"); got.Code == 0 {
 		c.t.Errorf("a machine of the LAN reaches the cluster's network: %s", got.Out)
 	}
+}
+
+// A client that keeps running reaches a renamed service by its alias, also after the client has crashed.
+func (c *cluster) namesFollowRename() {
+	const app = `
+name: moving
+services:
+  client: {image: "localhost/worker:1", deploy: {placement: {constraints: [node.hostname==board1]}}}
+  %s
+`
+	client := func() string {
+		return strings.TrimSpace(c.Board(1).Do("podman", "ps", "-q",
+			"--filter", "label=io.piccolo.app=moving", "--filter", "label=io.piccolo.service=client").Out)
+	}
+	c.deploy(fmt.Sprintf(app, `web: {image: "localhost/web:1"}`), ok())
+	id := client()
+	reachesWeb := func() error {
+		got := c.Board(1).Do("podman", "exec", id, "/app", "check", "http://web:8080/healthz")
+		if got.Code != 0 {
+			return fmt.Errorf("exit code %d: %s%s", got.Code, got.Out, got.Err)
+		}
+		return nil
+	}
+	c.Eventually(ready, "the client reaches web", reachesWeb)
+	c.deploy(fmt.Sprintf(app, `site: {image: "localhost/web:1", networks: {default: {aliases: [web]}}}`), ok())
+	c.Eventually(ready, "the former service is gone", func() error {
+		if out := c.piccolo(c.Board(1), ok(), "network ls").Out; strings.Contains(out, "moving/web") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	c.Eventually(ready, "the client reaches the alias", reachesWeb)
+	c.expect(c.Board(1), ok(), "podman", "kill", id)
+	c.Eventually(ready, "the client reaches the alias after its restart", reachesWeb)
+	c.expect(c.Board(1), ok(), "piccolo", "app", "rm", "moving", "--yes")
 }
 
 func (c *cluster) answersForHost() {

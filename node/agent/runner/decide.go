@@ -208,7 +208,7 @@ func (w *Runner) reconcileRunning(u *unit) {
 	if w.followLender(u) || w.restarted(u) {
 		return
 	}
-	if w.restoreRoutes(u) || w.checkDNSAddresses(u) || w.fetchHealthCheck(u) {
+	if w.restoreRoutes(u) || w.correctNames(u) || w.checkDNSAddresses(u) || w.fetchHealthCheck(u) {
 		return
 	}
 	if w.examine(u) {

@@ -91,7 +91,8 @@ func (w *Runner) RunOnce(ctx context.Context, r streamproto.ExecRequest, attach 
 	defer w.release(o, i.ID)
 	id, err := w.create(w.ctx, i, o.network) // if it were canceled, the container could appear after its removal
 	if err == nil {
-		code, err = attach(ctx, id, func() error { return w.startRouted(ctx, &podman.Container{ID: id}, i) })
+		created := &podman.Container{ID: id, Labels: map[string]string{labelNames: namesMark(i)}}
+		code, err = attach(ctx, id, func() error { return w.startRouted(ctx, created, i) })
 	}
 	if err != nil {
 		err = cmp.Or(context.Cause(ctx), err)

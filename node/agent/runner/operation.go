@@ -24,6 +24,7 @@ const (
 	opCollectExitReason = "exit reason"
 	opLearn             = "learn"
 	opRoute             = "route"
+	opNames             = "names"
 	opHook              = "hook" // runs a hook
 	opStep              = "step" // creates or removes the container of a pre_start hook
 )
@@ -193,6 +194,10 @@ func (w *Runner) start(u *unit) {
 			u.jobStarted()
 			if u.ctr != nil {
 				u.routed = u.ctr.StartedAt
+			}
+			if u.ctr != nil && !namesChanged(u.ctr, i) {
+				u.named = u.ctr.StartedAt
+				u.names = i.Spec.ExtraHosts
 			}
 			if again && !u.rested {
 				u.restarts++

@@ -30,7 +30,8 @@ func routesOf(i workload.Instance) (r podman.Routes, needed bool) {
 	return r, r.Via != "" || r.Filter != ""
 }
 
-// startRouted starts a container. Its routes and egress rules are set first, because its process may connect at once.
+// startRouted starts a container. Its routes, egress rules and names are set first, because its process may connect
+// at once.
 func (w *Runner) startRouted(ctx context.Context, c *podman.Container, i workload.Instance) error {
 	id := c.ID
 	if err := w.ensureParents(i); err != nil {
@@ -42,10 +43,17 @@ func (w *Runner) startRouted(ctx context.Context, c *podman.Container, i workloa
 	if err := w.seedAnonymous(ctx, c, i); err != nil {
 		return err
 	}
-	if r, needed := routesOf(i); needed {
+	r, needsRoutes := routesOf(i)
+	needsNames := namesChanged(c, i)
+	if needsRoutes || needsNames {
 		if err := w.opts.Podman.Init(ctx, id); err != nil {
 			return err
 		}
+	}
+	if needsNames {
+		_ = w.opts.Podman.CorrectNames(ctx, id, namesOf(i)) // correctNames tries again, and logs the error
+	}
+	if needsRoutes {
 		if r.Filter == "" {
 			w.route(ctx, i.ID, id, r)
 		} else if err := w.opts.Podman.Route(ctx, id, r); err != nil {

@@ -31,6 +31,7 @@ type Podman interface {
 	Init(ctx context.Context, id string) error
 	InitVolumes(ctx context.Context, id string, mounts []podman.Mount, keep bool) error
 	Route(ctx context.Context, id string, r podman.Routes) error
+	CorrectNames(ctx context.Context, id string, n podman.Names) error
 	Start(ctx context.Context, id string) error
 	Stop(ctx context.Context, id string, grace time.Duration) error
 	Remove(ctx context.Context, id string, force, volumes bool) error

@@ -208,6 +208,9 @@ func labels(cluster string, i workload.Instance) map[string]string {
 	if mark := i.HomesMark(); mark != "" {
 		own[workload.LabelHomes] = mark
 	}
+	if mark := namesMark(i); mark != "" {
+		own[labelNames] = mark
+	}
 	if i.Exclusive {
 		own[workload.LabelExclusive] = "true"
 	}

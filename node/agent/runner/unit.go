@@ -51,6 +51,11 @@ type unit struct {
 	addresses []string
 	// routed is the start time of the run whose routes are set; see restoreRoutes.
 	routed time.Time
+	// names are the entries in the hosts file of the run that started at named. namesAt is the earliest time for the
+	// next attempt to change them; see correctNames.
+	names   []string
+	named   time.Time
+	namesAt time.Duration
 	// addressFailures counts consecutive starts that failed because a host address was missing.
 	addressFailures int
 	// missing describes the host data that the unit is waiting for, or is empty. missingAt is the value of
