@@ -18,15 +18,13 @@ type Record[T any] struct {
 	Value    T
 	Revision int64   // revision of the last change; never 0
 	Lease    LeaseID // NoLease if not attached to a lease
-	// Compressed reports whether a part of the value is stored compressed; see [Compress].
-	Compressed bool
 }
 
 // Collection is a typed view of the records under one prefix. It is stateless and safe for concurrent use.
 type Collection[T any] struct{ raw *untyped }
 
 func typed[T any](r Record[any]) Record[T] {
-	out := Record[T]{Key: r.Key, Revision: r.Revision, Lease: r.Lease, Compressed: r.Compressed}
+	out := Record[T]{Key: r.Key, Revision: r.Revision, Lease: r.Lease}
 	if r.Value != nil {
 		out.Value = *r.Value.(*T)
 	}

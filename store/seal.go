@@ -245,7 +245,7 @@ type envelope struct {
 	V    int             `json:"v"`
 	Kind string          `json:"kind"`
 	Data json.RawMessage `json:"data"`
-	// Compressed is more JSON, which is decoded into the value after Data. Older releases ignore it.
+	// Compressed is more JSON, which is decoded into the value after Data.
 	Compressed []byte `json:"compressed,omitempty"`
 }
 
@@ -354,7 +354,7 @@ func decodeEnvelope(kind string, plain []byte) (envelope, error) {
 
 // decodeRecord decrypts and decodes a sealed value, and also returns its JSON.
 func decodeRecord[T any](s *Sealer, fullKey, kind string, sealed []byte) (value T, data json.RawMessage, err error) {
-	if data, _, err = decodeInto(&value, s, fullKey, kind, sealed); err != nil {
+	if data, err = decodeInto(&value, s, fullKey, kind, sealed); err != nil {
 		var zero T
 		return zero, nil, err
 	}
@@ -363,13 +363,11 @@ func decodeRecord[T any](s *Sealer, fullKey, kind string, sealed []byte) (value 
 
 // decodeInto is like decodeRecord for a pointer to the value, which is undefined after an error. data lacks the part
 // that was compressed.
-func decodeInto(
-	value any, s *Sealer, fullKey, kind string, sealed []byte,
-) (data json.RawMessage, compressed bool, err error) {
+func decodeInto(value any, s *Sealer, fullKey, kind string, sealed []byte) (data json.RawMessage, err error) {
 	plain, err := s.Open([]byte(fullKey), sealed)
 	if rest, ok := bytes.CutPrefix(plain, envelopeStart(kind)); ok && err == nil {
 		if data, ok = bytes.CutSuffix(rest, []byte("}")); ok && json.Unmarshal(data, value) == nil {
-			return data, false, nil
+			return data, nil
 		}
 	}
 	var e envelope
@@ -382,9 +380,9 @@ func decodeInto(
 		}
 	}
 	if err != nil {
-		return nil, false, fmt.Errorf("read record %s: %w", fullKey, err)
+		return nil, fmt.Errorf("read record %s: %w", fullKey, err)
 	}
-	return e.Data, e.Compressed != nil, nil
+	return e.Data, nil
 }
 
 func (e envelope) decode(value any) error {

@@ -71,7 +71,7 @@ func WithOps(ops ...Op) WriteOption {
 
 // Compress stores the parts that split takes from a value compressed, if they exceed 1 KB. Joined, they must be JSON
 // that restores the value when it is decoded into the rest. A part must not mix confidential text with text that others
-// control. Releases before format 3 read only the rest. Modify and Put ignore this option.
+// control. Modify and Put ignore this option.
 func Compress[T any](split func(T) (rest T, parts [][]byte)) WriteOption {
 	return func(o *writeOptions) {
 		o.split = func(value any) (any, [][]byte) {

@@ -49,17 +49,16 @@ func (c *untyped) get(ctx context.Context, key string, opts ...clientv3.OpOption
 // open decodes an etcd record and also returns the value's JSON. On error, all fields but Value are still set.
 func (c *untyped) open(kv *mvccpb.KeyValue) (Record[any], []byte, error) {
 	value := c.newValue()
-	data, compressed, err := decodeInto(value, c.m.opts.Sealer, string(kv.Key), c.kind, kv.Value)
+	data, err := decodeInto(value, c.m.opts.Sealer, string(kv.Key), c.kind, kv.Value)
 	if err != nil {
 		value = nil
 	}
 	key := strings.TrimPrefix(string(kv.Key), c.prefix)
 	return Record[any]{
-		Key:        key,
-		Value:      value,
-		Revision:   kv.ModRevision,
-		Lease:      LeaseID(kv.Lease),
-		Compressed: compressed,
+		Key:      key,
+		Value:    value,
+		Revision: kv.ModRevision,
+		Lease:    LeaseID(kv.Lease),
 	}, data, err
 }
 

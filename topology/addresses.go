@@ -33,8 +33,6 @@ const (
 	MaxOverflowNetwork    = 1023
 	LastOverflowHost      = 254
 	MaxOverflowContainers = LastOverflowHost - FirstHost + 1
-	// OverflowFormat is the first format that supports OverflowRange. All nodes must support it.
-	OverflowFormat = 2
 
 	overflowBits      = 9
 	overflowSlotBits  = 14
@@ -153,14 +151,6 @@ func overflowAt(slot, network, host int) netip.Addr {
 
 // Overflows reports whether the container with these network and host numbers has its address in OverflowRange.
 func Overflows(network, host int) bool { return network > MaxAppNetwork || host > LastHost }
-
-// NetworkLimits returns the maximum number of app networks, and of containers per network on one node.
-func NetworkLimits(overflow bool) (networks, containers int) {
-	if overflow {
-		return MaxOverflowNetwork, MaxOverflowContainers
-	}
-	return MaxAppNetwork, MaxContainers
-}
 
 // All returns r and OverflowRange.
 func (r NetworkRange) All() []netip.Prefix { return []netip.Prefix{r.Prefix, OverflowRange()} }

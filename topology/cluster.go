@@ -250,8 +250,12 @@ func (d *Duration) UnmarshalJSON(b []byte) error {
 }
 
 // Format is the version of the stored and exchanged data that this binary supports. Each node reports its own format.
-// Formats 0 (which reports none) to 5 are released. See docs/dev/testing.md for when to increase it.
+// See docs/dev/testing.md for when to increase it.
 const Format = 6
+
+// OldestFormat is the lowest format that can run in one cluster with this binary: that of version 1.0. The stored data
+// of all earlier formats still opens.
+const OldestFormat = 5
 
 // ErrOutdated matches any [OutdatedError].
 var ErrOutdated = errors.New("not supported by an older version of piccolo")

@@ -69,7 +69,7 @@ type Node struct {
 	Version string `json:"version"`
 	// Format is the data format that the node supports. See the constant [Format].
 	Format int `json:"format,omitempty"`
-	// FormatOf is the version that reported Format. A master that predates formats updates only Version.
+	// FormatOf is the version that reported Format. A leader of 1.0 resets Format if it differs from Version.
 	FormatOf string   `json:"format_of,omitempty"`
 	Platform Platform `json:"platform"`
 	// TunnelIP is the node's address on the cluster network. It is set only while other nodes cannot reach the node at

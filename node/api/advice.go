@@ -49,7 +49,7 @@ func connectionAdvice(self SelfStatus, nodes []topology.Node) []string {
 			"then run `systemctl restart piccolo`.")
 	}
 	switch {
-	case self.Refusal() == workload.ReasonIdentityInUse:
+	case self.ModeCode == workload.ReasonIdentityInUse:
 		line := "Another machine is using this node's identity. " +
 			"Turn off one of the two, and the other is accepted automatically."
 		if self.Role != topology.RoleMaster { // a master may hold the only copy of the store
@@ -61,7 +61,7 @@ func connectionAdvice(self SelfStatus, nodes []topology.Node) []string {
 		out = append(out, "This node was removed from the cluster. "+
 			"To add it again as a new node, run `piccolo leave` here, then `piccolo join` with a token. "+
 			"Until then its containers keep running, except exclusive ones, and their data is kept.")
-	case self.Refusal() == workload.ReasonUnknownNode:
+	case self.ModeCode == workload.ReasonUnknownNode:
 		out = append(out, "The masters have no record of this node: "+
 			"they were restored from a backup taken before it joined. "+
 			"To add it again as a new node, run `systemctl stop piccolo && piccolo reset` here, "+
@@ -160,20 +160,16 @@ func versions(nodes []topology.Node) string {
 		differ = differ || n.Version != nodes[0].Version
 	}
 	var older, have []string
-	var consequence string
 	for _, n := range nodes {
 		if n.Format < format {
 			older = append(older, n.Name)
-		}
-		if n.Format == 0 { // it has no cluster network
-			consequence = " Until you upgrade and redeploy an app, its services can reach each other only on the same node."
 		}
 		have = append(have, n.Name+" "+n.Version)
 	}
 	switch {
 	case len(older) > 0:
 		names := strings.Join(older, ", ")
-		return "An older piccolo version is running on " + names + ": upgrade it there." + consequence
+		return "An older piccolo version is running on " + names + ": upgrade it there."
 	case differ:
 		return "The nodes run different versions of piccolo (" + strings.Join(have, ", ") + "): " +
 			"run `piccolo upgrade RELEASE` to bring them to the same version."

@@ -237,15 +237,3 @@ func TestAdviceOnCardWear(t *testing.T) {
 		}
 	}
 }
-
-func TestOnlyFormat0LimitsTheNetwork(t *testing.T) {
-	node := func(name string, format int) topology.Node {
-		return topology.Node{ID: "n-" + name, Name: name, Role: topology.RoleSub, Status: topology.StatusReady, Version: name, Format: format}
-	}
-	for format, want := range map[int]bool{0: true, 3: false} {
-		got := adviceFor(t, "Online", node("a", format), node("b", 4))
-		if !strings.Contains(got, "running on a") || strings.Contains(got, "only on the same node") != want {
-			t.Errorf("with format %d: %s", format, got)
-		}
-	}
-}

@@ -31,8 +31,7 @@ type Apps interface {
 	// PutServices is like PutApp, but starts only the services in start, or all if it is empty. It replaces the
 	// containers of those in recreate even if they are unchanged.
 	PutServices(ctx context.Context, app workload.App, by string, start, recreate []string) (workload.App, bool, error)
-	// Adapt returns app without the optional settings that older nodes do not support, and notes about that
-	// for the user.
+	// Adapt fits app to this cluster, and returns notes for the user.
 	Adapt(app workload.App) (workload.App, []string)
 	// ReviseApp is like PutApp but applies edit to the desired revision or, after a rollback, to the restored one. It
 	// does not start a stopped app. edit may be called more than once.

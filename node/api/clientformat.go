@@ -28,7 +28,7 @@ func (s *Service) keepsUnknown(ctx context.Context, app workload.App) error {
 	}
 	_, before, _ := s.AppRecords.App(app.Name) // zero for a new app
 	needs := before.WithoutAssigned().Requires()
-	if needs.Format <= max(format, app.Requires().Format, 1) { // format 1 sends no header
+	if needs.Format <= max(format, app.Requires().Format) {
 		return nil
 	}
 	return Conflictf("deploy %s: the app uses %s, which this client does not support and would remove",

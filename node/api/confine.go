@@ -125,7 +125,7 @@ func (s *Service) mayEnter(ctx context.Context, p auth.Principal, node string, c
 	if c.Labels[workload.LabelHostAccess] != "" {
 		return forbidden(p, "container %s has host access", c.Name)
 	}
-	// Nodes of format 1 do not set that label.
+	// A container that format 1 has created lacks that label.
 	plan, err := s.Plans.NodePlan(ctx, node)
 	if err != nil {
 		return Classify(err)

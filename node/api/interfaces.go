@@ -274,7 +274,7 @@ type Status struct {
 	AsOf *time.Time `json:"as_of,omitempty"`
 	// Advice describes current problems and how to fix them.
 	Advice []string `json:"advice"`
-	// Overview merges Down, Alerts and Advice for people. Nodes before format 5 omit it.
+	// Overview merges Down, Alerts and Advice for people.
 	Overview *Overview `json:"overview,omitempty"`
 }
 

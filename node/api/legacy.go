@@ -47,15 +47,3 @@ func legacySubject(e Event) (app string, output bool) {
 	}
 	return strings.TrimSuffix(words[1], ":"), words[2] == "said:"
 }
-
-// Refusal returns ModeCode, also for a daemon that is too old to report it.
-func (s SelfStatus) Refusal() workload.ReasonCode {
-	switch {
-	case s.ModeCode != "":
-	case strings.Contains(s.ModeReason, "this identity is in use by another machine"):
-		return workload.ReasonIdentityInUse
-	case strings.Contains(s.ModeReason, "the masters do not know this node"):
-		return workload.ReasonUnknownNode
-	}
-	return s.ModeCode
-}

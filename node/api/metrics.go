@@ -149,9 +149,6 @@ func (s *Service) scrape(ctx context.Context, p auth.Principal, r ScrapeRequest)
 		return NotFoundf("node %s has no instance %q with metrics", n.Name, topology.Shorten(instance)).
 			WithHint("see GET /api/v1/prometheus/targets for the targets")
 	}
-	if err := topology.Understood([]topology.Node{n}, 1, "app metrics"); err != nil {
-		return Classify(err)
-	}
 	scrape := &metrics.ScrapeRequest{Instance: instance, Endpoint: *endpoint}
 	w, err := s.open(ctx, n, streamproto.StreamRequest{Scrape: scrape})
 	if err != nil {

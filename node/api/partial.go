@@ -11,9 +11,6 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// SelectionFormat is the first format whose masters apply DeployRequest.Services and DeployRequest.Recreate.
-const SelectionFormat = 4
-
 // requested returns the app that r asks for, if it is deployable. If r selects services, the others are taken from the
 // running revision, and r.IfRevision is set so that a concurrent change to them is not undone.
 func (s *Service) requested(ctx context.Context, p auth.Principal, r *DeployRequest) (workload.App, error) {

@@ -121,19 +121,6 @@ func (s *Service) runInContainer(
 	if err := s.mayEnter(ctx, p, n.ID, c); err != nil {
 		return nil, err
 	}
-	if r.OneOff { // an older node, or an older master that relays the request, would use the existing container
-		uninvolved := func(o topology.Node) bool { return o.ID != n.ID && o.Role != topology.RoleMaster }
-		involved := slices.DeleteFunc(slices.Clone(s.Knowledge.Nodes()), uninvolved)
-		format := 3
-		what := "a command in a new container"
-		if len(r.Command) == 0 {
-			format = 4
-			what = "running a service's own command"
-		}
-		if err := topology.Understood(involved, format, what); err != nil {
-			return nil, Classify(err)
-		}
-	}
 	s.Logger.Info("running command in container", "by", p.String(), "what", e.Resource)
 	return s.open(ctx, n, request)
 }

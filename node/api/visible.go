@@ -24,7 +24,7 @@ func seeText(p auth.Principal, t workload.Text) workload.Text {
 	if p.Confined() && !may(p, auth.LogsRead) {
 		t = t.WithoutOutput()
 	}
-	// A text with marks can still quote an older node, which marks nothing.
+	// A text with marks can still quote a record of formats 0 to 2, which has none.
 	return workload.Text{Plain: seeUnmarked(p, t.Plain), Code: t.Code}
 }
 

@@ -53,12 +53,6 @@ func TestOutdatedListsServicesAndNamesFailedRegistries(t *testing.T) {
 	b.expect("app outdated -o wide", 5, "wiki/db", "")
 }
 
-func TestOutdatedAsksToUpgradeOlderMasters(t *testing.T) {
-	t.Parallel()
-	b, _ := benchWith(t, func(*feature.Host) {})
-	b.expect("app outdated", 4, "", "piccolo upgrade")
-}
-
 func TestUpdateAllContinuesAfterFailedApp(t *testing.T) {
 	t.Parallel()
 	b, c := benchWith(t, serveFakeUpdates)

@@ -15,7 +15,6 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/feed"
-	"piccolo.io/piccolo/node/cli/internal/appcmd"
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/settings"
 	"piccolo.io/piccolo/node/workload"
@@ -145,14 +144,6 @@ func TestDeployWaitsForARestartingNode(t *testing.T) {
 		if err != nil || st.State != want {
 			t.Errorf("node lost for %s: got %s, %v, want %s", lostFor, st.State, err, want)
 		}
-	}
-}
-
-// The command shows the master's verdict, even if its own clock would give another.
-func TestPublishedVerdictIsFinal(t *testing.T) {
-	lost := []workload.InstanceStatus{{App: "shop", Node: "n1", State: workload.StateLost, Since: time.Now()}}
-	if v, again := appcmd.Verdict(workload.AppStatus{Name: "shop", State: workload.AppDegraded, Verdict: workload.VerdictDegraded}, lost); v != workload.VerdictDegraded || again != 0 {
-		t.Errorf("got %s and %s", v, again)
 	}
 }
 

@@ -160,7 +160,7 @@ func (h *cachedView) Topology() topology.ClusterTopology {
 		Type:   topology.TypeBasic,
 		Config: topology.DefaultConfig(),
 	}
-	if v.Config.Validate() == nil { // views from older masters have no config
+	if v.Config.Validate() == nil { // a node that has no view yet has no config
 		t.Config = v.Config
 	}
 	return t.WithNodes(v.Nodes)

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -54,8 +55,8 @@ func keepers(t *testing.T) []string {
 	return dirs
 }
 
-// TestFormats: each field that is stored or sent is listed with the format that brought it,
-// so that the author of a new field has to consider older nodes.
+// TestFormats: each field that is stored or sent is listed, so that the author of a new field has to consider older
+// nodes. A field that a node of topology.OldestFormat lacks and must not drop is followed by the format that brought it.
 func TestFormats(t *testing.T) {
 	t.Parallel()
 	listed, found := listedFormats(t), map[string]int{}
@@ -79,7 +80,10 @@ func TestFormats(t *testing.T) {
 				t.Errorf("%s is new: read \"Adding a field\" in docs/dev/testing.md, then run `%s`", name, updateCommand)
 			}
 		}
-		fmt.Fprintln(&text, name, format)
+		if format > topology.OldestFormat {
+			name += " " + strconv.Itoa(format)
+		}
+		fmt.Fprintln(&text, name)
 	}
 	if *updateFormats {
 		if err := os.WriteFile(formatsFile, []byte(text.String()), 0o644); err != nil {
@@ -102,9 +106,9 @@ func listedFormats(t *testing.T) map[string]int {
 	}
 	out := map[string]int{}
 	for line := range strings.Lines(string(text)) {
-		var name string
-		var format int
-		if _, err := fmt.Sscan(line, &name, &format); err != nil {
+		name, tag, tagged := strings.Cut(strings.TrimSpace(line), " ")
+		format, err := strconv.Atoi(tag)
+		if tagged && err != nil {
 			t.Fatalf("%s: cannot parse line %q: %v", formatsFile, line, err)
 		}
 		out[name] = format
@@ -172,7 +176,7 @@ func protoFields() []string {
 	return out
 }
 
-// An app that uses a field of a later format than 0 requires that format.
+// An app that uses a field with a format requires that format.
 func TestNewFieldRequiresItsFormat(t *testing.T) {
 	t.Parallel()
 	appPackages := []string{"workload", "keptproject", "metrics"} // those that define the types in an App
@@ -188,7 +192,7 @@ func TestNewFieldRequiresItsFormat(t *testing.T) {
 			continue // not of an app
 		}
 		if got := app.Requires().Format; got < format {
-			t.Errorf("an app with %s requires format %d, want %d: it needs a line in workload/format.go, or 0 in %s if it does no harm that an older node drops it", name, got, format, formatsFile)
+			t.Errorf("an app with %s requires format %d, want %d: it needs a line in workload/format.go, or no format in %s if it does no harm that an older node drops it", name, got, format, formatsFile)
 		}
 	}
 }

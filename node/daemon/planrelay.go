@@ -84,8 +84,8 @@ func (d *daemon) SetNewestPlan(newest int64) {
 }
 
 // seal prepares a plan for relaying through other nodes. Only masters call it.
-func (d *daemon) seal(key []byte, format int, epoch workload.Epoch, p workload.Plan) ([]byte, error) {
-	return planrelay.Write(d.ident, key, format, epoch, p, d.clock.Now())
+func (d *daemon) seal(key []byte, epoch workload.Epoch, p workload.Plan) ([]byte, error) {
+	return planrelay.Write(d.ident, key, epoch, p, d.clock.Now())
 }
 
 func (d *daemon) knows(node string) bool {

@@ -27,8 +27,8 @@ func (h *Host) Homes(homes func() map[string]workload.Home) {
 	}
 }
 
-// Plan adds the JSON form of plan's result to each node's plan, unless it is null. [Node.OnPlan] receives it. Nodes of
-// an older format get nothing. The rules for the function are those of Homes.
+// Plan adds the JSON form of plan's result to each node's plan, unless it is null. [Node.OnPlan] receives it. The
+// rules for the function are those of Homes.
 func (h *Host) Plan(name string, plan func(node string) any) {
 	h.PlanWith(name, func(map[string][]workload.Instance) func(string) any { return plan })
 }
@@ -156,9 +156,6 @@ func (h *Host) Event(e workload.Event) { h.master.LogEvent(e) }
 func (h *Host) Open(ctx context.Context, node, name string, request any) (Stream, error) {
 	n, err := h.Cluster.Node(node)
 	if err != nil {
-		return nil, err
-	}
-	if err := topology.Understood([]topology.Node{n}, workload.FeatureFormat, "this operation"); err != nil {
 		return nil, err
 	}
 	body, err := json.Marshal(request)

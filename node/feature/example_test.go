@@ -41,7 +41,7 @@ var Remove = op.Op[string, op.None]{
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
 	notes := feature.Open[Note](h, records.Kind{
-		Prefix: "notes", Tag: "note", Noun: "note", List: "piccolo note ls", Format: 3, Limit: 20,
+		Prefix: "notes", Tag: "note", Noun: "note", List: "piccolo note ls", Format: 6, Limit: 20,
 	})
 	op.Handle(h.Router, List, func(context.Context, auth.Principal, op.None) ([]Note, error) {
 		return notes.Values(), nil

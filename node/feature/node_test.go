@@ -93,7 +93,7 @@ func TestPlansReportsAndAlerts(t *testing.T) {
 	t.Parallel()
 	var notes *records.Set[Note]
 	c := featuretest.Start(t, func(h *feature.Host) {
-		notes = feature.Open[Note](h, records.Kind{Prefix: "notes", Tag: "note", Noun: "note", Format: 2, Limit: 1})
+		notes = feature.Open[Note](h, records.Kind{Prefix: "notes", Tag: "note", Noun: "note", Limit: 1})
 		h.Plan("note", func(string) any {
 			if all := notes.Values(); len(all) > 0 {
 				return all[0]

@@ -105,7 +105,6 @@ func (m *Master) builtinControllers() []Controller {
 		},
 		{Run: m.announceViews, Wake: signal(m.announce), WakeOn: NodesChanged | ConfigChanged | EpochChanged},
 		{Run: m.audit.Run},
-		{Run: m.expandRecords, Wake: signal(m.expand), WakeOn: status | PlansChanged},
 		{Lead: m.inTerm((*leaderTerm).keepEpoch)},
 		{Lead: m.inTerm((*leaderTerm).rotateKeys)},
 		{

@@ -131,16 +131,6 @@ func (m *Master) Heartbeat(
 	}
 	m.stats.heartbeat(h, m.opts.Now())
 	m.usage.Record(h.Node, h.Usage, time.Since(m.usage.Began))
-	if n.Format != s.Hello.Format { // a format 0 master wrote the record
-		if _, err := m.changeNode(ctx, h.Node, func(n *topology.Node) error {
-			n.Format = s.Hello.Format
-			n.FormatOf = n.Version
-			return nil
-		}); err != nil {
-			m.opts.Logger.Info("cannot record node format, retrying on the next heartbeat",
-				"node", n.Name, "error", err)
-		}
-	}
 	lease, err := m.renewLease(ctx, h.Node)
 	if err != nil {
 		return workload.HeartbeatReply{}, err
@@ -331,12 +321,9 @@ func (m *Master) keepReport(ctx context.Context, s *sessions.Session, r workload
 	}
 	r.Sequence = 0
 	r.At = time.Time{}
-	opts := []store.WriteOption{store.ForRemoval()}
+	opts := []store.WriteOption{store.ForRemoval(), store.Compress(split.Containers)}
 	if old, ok := m.reports.Get(r.Node); !ok || old.Value.Conditions.String() != r.Conditions.String() {
 		opts = append(opts, store.Urgent()) // one of the conditions is a full disk
-	}
-	if m.mayCompress() {
-		opts = append(opts, store.Compress(split.Containers))
 	}
 	written, err := m.putReport(ctx, r, opts)
 	if err != nil {

@@ -317,13 +317,13 @@ func TestOlderHeartbeatFromAnotherMasterIsIgnored(t *testing.T) {
 	}
 }
 
-// The record has the format that the node reports, even after a master that predates formats has written it.
+// The record has the format that the node reports.
 func TestRecordKeepsTheReportedFormat(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := newBoard(t, c, "kitchen")
 	r := b.registration(c.token(auth.JoinOptions{}))
-	r.Format, b.hello.Format = 1, 1
+	r.Format, b.hello.Format = 6, 6
 	must[workload.Admission](t)(c.Register(t.Context(), b.id, r))
 	format := func(when string, want int) {
 		t.Helper()
@@ -331,15 +331,12 @@ func TestRecordKeepsTheReportedFormat(t *testing.T) {
 			t.Errorf("%s its format is %d, want %d", when, got, want)
 		}
 	}
-	format("registered", 1)
+	format("registered", 6)
 	b.attach()
-	c.change(b.id, func(n *topology.Node) { n.Format = 0 })
-	b.beat()
-	format("after a heartbeat", 1)
 	b.detach()
-	b.hello.Format = 0
+	b.hello.Format = 5
 	b.attach()
-	format("after it went back a release", 0)
+	format("after it went back a release", 5)
 }
 
 // A node whose piccolo does not know what the apps have becomes no master,

@@ -226,7 +226,7 @@ func (c *cluster) options(seed *Seed) Options {
 		Store: c.store, CA: c.ca, Self: c.self, ClusterID: "c-1", Prober: c.mesh, Publisher: c.watchers, Seed: seed, Now: c.wall.now,
 		HistoryLinger: time.Hour, // tests count writes
 		KeyringStep:   50 * time.Millisecond, Secrets: func() (workload.Secrets, error) { return workload.Secrets{}, nil },
-		Seal: func(key []byte, _ int, e workload.Epoch, p workload.Plan) ([]byte, error) {
+		Seal: func(key []byte, e workload.Epoch, p workload.Plan) ([]byte, error) {
 			return fmt.Appendf(nil, "%s %d of epoch %s, sealed: %v", p.Node, p.Revision, e, len(key) > 0), nil
 		},
 		OnNewerEpoch: func() {}, OnNodeAhead: func(string, workload.Epoch) {}, TakeOver: func(string) {}, OnImages: func() {},

@@ -78,8 +78,8 @@ type Options struct {
 	OwnPorts   []workload.PublishedPort
 	// Secrets returns the secrets that a new master receives.
 	Secrets func() (workload.Secrets, error)
-	// Seal encrypts a plan to its node's key. format is that of the node.
-	Seal func(key []byte, format int, epoch workload.Epoch, p workload.Plan) ([]byte, error)
+	// Seal encrypts a plan to its node's key.
+	Seal func(key []byte, epoch workload.Epoch, p workload.Plan) ([]byte, error)
 	// KeyringStep is the time that nodes get to receive each step of a gossip key rotation. The default is 30 s.
 	KeyringStep time.Duration
 	// SeatLimit, ReplaceAfter and PairPatience are passed to [membership.Options].
@@ -149,8 +149,6 @@ type Master struct {
 	// returning maps the ID of each node that announced a graceful daemon stop to the time it reattached, or to the
 	// zero time until then.
 	returning sync.Map
-	// expand wakes expandRecords.
-	expand chan struct{}
 	// trouble wakes watchTrouble.
 	trouble chan struct{}
 	ready   chan struct{}
@@ -191,7 +189,6 @@ func New(o Options) (*Master, error) {
 		reassignBackups: make(chan struct{}, 1),
 		heldAtLeast:     heldAtLeast,
 		announce:        make(chan struct{}, 1),
-		expand:          make(chan struct{}, 1),
 		trouble:         make(chan struct{}, 1),
 		registering:     make(chan struct{}, 1),
 		ready:           make(chan struct{}),

@@ -107,8 +107,8 @@ func (m *Master) EditNode(ctx context.Context, id string, edit func(*topology.No
 	})
 }
 
-// mayOffer rejects a port list that could not be enforced, because an older master would drop it or a container on the
-// node publishes another port directly.
+// mayOffer rejects a port list that could not be enforced, because a container on the node publishes another port
+// directly.
 func (m *Master) mayOffer(n topology.Node) error {
 	plan, _ := m.plans.Get(n.ID)
 	for _, i := range plan.Value.Instances {
@@ -118,7 +118,7 @@ func (m *Master) mayOffer(n topology.Node) error {
 				i.App, i.Service, p, n.Name)
 		}
 	}
-	return topology.Understood(m.nodes.Masters(), 2, "node port lists")
+	return nil
 }
 
 // understandPublicPorts returns an error if a node would ignore its PublicPorts, or a master would drop them.
@@ -130,10 +130,7 @@ func (m *Master) understandPublicPorts(n topology.Node) error {
 	return topology.Understood(affected, topology.PublicPortsFormat, "a list of public ports")
 }
 
-// formerNames is the format that introduced Node.FormerNames.
-const formerNames = 1
-
-// mayRename rejects a name that another node has or had. It also fails if a master is too old to store the former name.
+// mayRename rejects a name that another node has or had.
 func (m *Master) mayRename(n topology.Node, name string) error {
 	for _, other := range m.nodes.Values() {
 		if other.ID != n.ID && other.Called(name) {
@@ -141,7 +138,7 @@ func (m *Master) mayRename(n topology.Node, name string) error {
 				n.Name, store.ErrExists, name, other.Name, other.ID)
 		}
 	}
-	return topology.Understood(m.nodes.Masters(), formerNames, "renaming a node")
+	return nil
 }
 
 // SignalNode applies an administrator's signal to a node.
@@ -223,11 +220,7 @@ func (m *Master) revoke(
 			if err != nil {
 				return n, gone, err
 			}
-			left, err := m.apps.OpsLeave(n)
-			if err != nil {
-				return n, gone, err
-			}
-			ops = append(append(ops, due), left...)
+			ops = append(append(ops, due), m.apps.OpsLeave(n)...)
 		}
 		if err := m.nodes.Commit(ctx, ops...); !errors.Is(err, store.ErrConflict) || try == loop.Tries {
 			return n, gone, err
@@ -282,41 +275,11 @@ func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (t
 	t.ParentCluster = ""
 	t.ChildClusters = nil
 	t.Revision = 0
-	if t.Config.ACMEDirectory != "" {
-		if err := topology.Understood(m.nodes.Masters(), 1, "acme_directory"); err != nil {
-			return t, err
-		}
-	}
-	if t.Config.TrustedOrigins != "" {
-		if err := topology.Understood(m.nodes.Masters(), 1, "trusted_origins"); err != nil {
-			return t, err
-		}
-	}
-	if t.Config.Rebalance != "" {
-		if err := topology.Understood(m.nodes.Masters(), 2, "rebalance"); err != nil {
-			return t, err
-		}
-	}
-	if now, _ := m.config(); t.Config.LogStorage != now.LogStorage && t.Config.LogStorage != "" {
-		if err := topology.Understood(m.nodes.Values(), 3, "log_storage"); err != nil {
-			return t, err
-		}
-	}
-	if t.Config.Reboot.At != "" {
-		if err := topology.Understood(m.nodes.Masters(), 3, "the reboot setting"); err != nil {
-			return t, err
-		}
-	}
 	if err := m.checkLogTarget(t.Config.Logs); err != nil {
 		return t, err
 	}
 	if err := m.apps.Certs.CheckDNS(ctx, t.Config); err != nil {
 		return t, err
-	}
-	if t.Type == topology.TypeMultiCluster || t.Type == topology.TypeGeoDistributed {
-		if err := topology.Understood(m.nodes.Masters(), 1, "type "+string(t.Type)); err != nil {
-			return t, err
-		}
 	}
 	if r, ok := m.cluster.Get(clusterKey); ok && r.Revision == revision && reflect.DeepEqual(r.Value, t) {
 		return m.withNodes(t, revision), nil
@@ -341,7 +304,7 @@ func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (t
 	return m.withNodes(t, revision), nil
 }
 
-// checkLogTarget rejects a log target that a node does not support or whose secrets are missing.
+// checkLogTarget rejects a log target whose secrets are missing.
 func (m *Master) checkLogTarget(t topology.LogTarget) error {
 	if now, _ := m.config(); t.To == "" || t == now.Logs {
 		return nil
@@ -352,5 +315,5 @@ func (m *Master) checkLogTarget(t topology.LogTarget) error {
 				topology.Shorten(name))
 		}
 	}
-	return topology.Understood(m.nodes.Values(), 1, "logs")
+	return nil
 }

@@ -222,7 +222,6 @@ type sealedPlans struct {
 type sealedPlan struct {
 	revision int64
 	epoch    uint64
-	format   int
 	content  []byte
 }
 
@@ -268,17 +267,16 @@ func (m *Master) SealedPlan(node string) []byte {
 		return nil
 	}
 	epoch := m.Epoch()
-	n, _ := m.nodes.Get(node)
 	m.sealed.mu.Lock()
 	defer m.sealed.mu.Unlock()
 	l := m.sealed.written[node]
-	if l.revision == p.Revision && l.epoch == epoch.Known().Number && l.format == n.Value.Format {
+	if l.revision == p.Revision && l.epoch == epoch.Known().Number {
 		return l.content
 	}
 	report, _ := m.reports.Get(node)
 	plan := p.Value
 	plan.Revision = p.Revision
-	b, err := m.opts.Seal(report.Value.Key, n.Value.Format, epoch, plan)
+	b, err := m.opts.Seal(report.Value.Key, epoch, plan)
 	if err != nil {
 		m.opts.Logger.Warn("cannot seal plan for relaying", "node", m.nodes.NameOf(node), "error", err)
 		b = nil // cached, so it is not retried
@@ -286,7 +284,6 @@ func (m *Master) SealedPlan(node string) []byte {
 	m.sealed.written[node] = sealedPlan{
 		revision: p.Revision,
 		epoch:    epoch.Known().Number,
-		format:   n.Value.Format,
 		content:  b,
 	}
 	return b

@@ -52,9 +52,6 @@ func (m *Master) Register(ctx context.Context, proven string, r workload.Registr
 			return workload.Admission{}, fmt.Errorf("register node %s as a master: %w", r.Name, err)
 		}
 	}
-	if err := m.apps.MayJoinNetwork(topology.Node{Name: r.Name, Format: r.Format}); err != nil && r.Token != "" {
-		return workload.Admission{}, fmt.Errorf("register node %s: %w", r.Name, err)
-	}
 	known, err := m.nodes.Collection.Get(ctx, r.NodeID)
 	switch {
 	case err == nil && known.Value.Status == topology.StatusTerminating:

@@ -43,9 +43,6 @@ func Rekey(ctx context.Context, st *store.Member, self string, seed Seed, now ti
 		return n.ID == self || n.Status == topology.StatusTerminating
 	})
 	lean.SortFunc(out.Others, func(a, b topology.Node) int { return strings.Compare(a.Name, b.Name) })
-	if err := topology.Understood(out.Others, apps.RekeyFormat, "new keys"); err != nil {
-		return out, err
-	}
 	if out.Secrets, err = apps.Rekey(ctx, st); err != nil {
 		return out, err
 	}

@@ -1,7 +1,6 @@
 package master
 
 import (
-	"errors"
 	"strings"
 	"testing"
 
@@ -9,8 +8,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// A renamed node keeps its old name for whatever is bound to it. No other node gets that name, and no master may
-// forget it.
+// A renamed node keeps its old name for whatever is bound to it. No other node gets that name.
 func TestRenameReservesTheOldName(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -18,18 +16,6 @@ func TestRenameReservesTheOldName(t *testing.T) {
 	rename := func(id, name string) (topology.Node, error) {
 		return c.EditNode(t.Context(), id, func(n *topology.Node) error { return n.Rename(name) })
 	}
-	masters := func(format int) {
-		for _, r := range c.nodes.All() {
-			if r.Value.Role == topology.RoleMaster {
-				c.change(r.Key, func(n *topology.Node) { n.Format = format })
-			}
-		}
-	}
-	masters(0)
-	if _, err := rename(one.id, "kitchen"); !errors.Is(err, topology.ErrOutdated) {
-		t.Errorf("with a master that would forget the old name: %v, want ErrOutdated", err)
-	}
-	masters(1)
 	n, err := rename(one.id, "kitchen")
 	if err != nil || n.Name != "kitchen" || !c.node(one.id).Called("one") {
 		t.Fatalf("rename = %+v, %v; want a node named kitchen that keeps its old name", n, err)

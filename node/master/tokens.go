@@ -9,7 +9,6 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/store"
-	"piccolo.io/piccolo/topology"
 )
 
 // CreateAdminToken stores a new administrator token.
@@ -77,12 +76,6 @@ func (m *Master) checkAPIToken(ctx context.Context, token auth.Token) (auth.Prin
 
 // CreateToken stores a new join token.
 func (m *Master) CreateToken(ctx context.Context, r auth.JoinRecord) error {
-	if r.Limited() {
-		err := topology.Understood(m.nodes.Masters(), 1, "single-use tokens and tokens for expected boards")
-		if err != nil {
-			return err
-		}
-	}
 	_, err := m.tokens.Create(ctx, r.ID, r)
 	return err
 }

@@ -2,7 +2,6 @@ package master
 
 import (
 	"errors"
-	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/auth"
@@ -11,17 +10,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// newCurrentCluster is one whose master has today's format.
-func newCurrentCluster(t *testing.T) *cluster {
-	t.Helper()
-	c := newCluster(t, nil)
-	c.change(c.nodes.Masters()[0].ID, func(n *topology.Node) { n.Format = topology.Format })
-	return c
-}
-
 func TestSingleUseTokenAdmitsOneNode(t *testing.T) {
 	t.Parallel()
-	c := newCurrentCluster(t)
+	c := newCluster(t, nil)
 	c.join("taken")
 	token := c.token(auth.JoinOptions{Once: true})
 	register := func(b *board) error {
@@ -41,18 +32,11 @@ func TestSingleUseTokenAdmitsOneNode(t *testing.T) {
 		t.Errorf("a second board: %v, want ErrTokenUsed", err)
 	}
 
-	// A master of format 0 reads the record without its limit.
-	parsed := must[auth.Token](t)(auth.ParseJoinToken(token))
-	old := must[store.Record[auth.JoinRecord]](t)(c.tokens.Get(t.Context(), parsed.ID)).Value
-	old.Once, old.UsedBy = false, ""
-	if err := old.Check(parsed, topology.RoleSub, c.wall.now()); !errors.Is(err, auth.ErrTokenUnknown) {
-		t.Errorf("without its limit: %v, want ErrTokenUnknown", err)
-	}
 }
 
 func TestSingleUseTokenPromotesOneMaster(t *testing.T) {
 	t.Parallel()
-	c := newCurrentCluster(t)
+	c := newCluster(t, nil)
 	token := c.token(auth.JoinOptions{Once: true, Role: topology.RoleMaster})
 	for _, try := range []struct {
 		name string
@@ -68,23 +52,6 @@ func TestSingleUseTokenPromotesOneMaster(t *testing.T) {
 		c.change(b.id, func(n *topology.Node) { n.Role, n.Seat, n.APIPort = topology.RoleSub, topology.SeatNone, 0 })
 		if _, err := c.Register(t.Context(), b.id, r); !errors.Is(err, auth.ErrTokenUsed) {
 			t.Errorf("the %s, as a sub again: %v, want ErrTokenUsed", try.name, err)
-		}
-	}
-}
-
-func TestTokenLimitsNeedUpgradedMasters(t *testing.T) {
-	t.Parallel()
-	c := newCurrentCluster(t)
-	b := newBoard(t, c, "old")
-	r := b.registration(c.token(auth.JoinOptions{Role: topology.RoleMaster}))
-	r.Role, r.APIPort, r.Format = topology.RoleMaster, 7443, 0
-	must[workload.Admission](t)(c.Register(t.Context(), b.id, r))
-	for _, err := range []error{
-		c.CreateToken(t.Context(), auth.JoinRecord{ID: "a", Once: true}),
-		c.CreateToken(t.Context(), auth.JoinRecord{ID: "b", ExpectedOnly: true}),
-	} {
-		if !errors.Is(err, topology.ErrOutdated) || !strings.Contains(err.Error(), "piccolo on old is") {
-			t.Errorf("got %v, want ErrOutdated naming the node old", err)
 		}
 	}
 }

@@ -61,8 +61,6 @@ type App struct {
 const (
 	// MaxOriginal is the size of the largest App.Original that is kept, in bytes.
 	MaxOriginal = 64 << 10
-	// OriginalFormat is the first format whose masters accept App.Original.
-	OriginalFormat = 3
 )
 
 // Clone returns a deep copy of a.
@@ -315,26 +313,6 @@ type Network struct {
 	// Number identifies the network within the cluster network. It is set in a node's plan, and is 0 for a node-local
 	// network.
 	Number int `json:"number,omitempty"`
-}
-
-// WithoutTmpfsOptions returns a copy of the app without tmpfs mount options, and the options that it removed.
-func (a App) WithoutTmpfsOptions() (App, []string) {
-	var left []string
-	a = a.Clone()
-	for _, s := range a.Services {
-		for i, m := range s.Spec.Mounts {
-			if m.Type != MountTmpfs {
-				continue
-			}
-			for _, option := range m.Options {
-				if !slices.Contains(left, option) {
-					left = append(left, option)
-				}
-			}
-			s.Spec.Mounts[i].Options = nil
-		}
-	}
-	return a, left
 }
 
 // AppRecord is the desired state of an app: its revision and whether it runs. The API writes it.

@@ -107,8 +107,7 @@ type AlertSummary struct {
 	Node     string    `json:"node,omitempty"`
 	Message  string    `json:"message"`
 	RaisedAt time.Time `json:"raised_at"`
-	// ID is the alert's ID in its cluster, and Silenced means that the cluster sends no notifications for it. Older
-	// clusters report neither.
+	// ID is the alert's ID in its cluster, and Silenced means that the cluster sends no notifications for it.
 	ID       string `json:"id,omitempty"`
 	Silenced bool   `json:"silenced,omitempty"`
 }

@@ -19,8 +19,6 @@ const (
 	// DependencyTimeout limits the wait for a dependency on another node, if the dependency is optional, or the start
 	// is a cold one or a job's run.
 	DependencyTimeout = 2 * time.Minute
-	// OrderFormat is the first format with Instance.Awaits and Hook.Timeout.
-	OrderFormat = 5
 )
 
 // Instance is one container of a service, as specified in a node's plan.

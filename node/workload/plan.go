@@ -23,7 +23,7 @@ type Plan struct {
 	// Name and Labels are those in the node's cluster record.
 	Name   string            `json:"name"`
 	Labels map[string]string `json:"labels"`
-	// Role is the node's desired role. Older masters leave it empty.
+	// Role is the node's desired role.
 	Role topology.Role `json:"role,omitempty"`
 	// HeartbeatInterval is the time between heartbeats; see topology.Config.
 	HeartbeatInterval topology.Duration `json:"heartbeat_interval"`
@@ -45,8 +45,6 @@ type Plan struct {
 }
 
 const (
-	// FeatureFormat is the first format with Plan.Features, Report.Features and StreamRequest.Feature.
-	FeatureFormat = 2
 	// MaxFeatureBytes limits a feature's part of a report, and its stream requests.
 	MaxFeatureBytes = streamproto.MaxFeatureBytes
 )

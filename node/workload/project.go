@@ -49,13 +49,6 @@ func ValidOwnName(name string) bool {
 	return len(name) <= longest && !strings.ContainsAny(name, "/\x00") && !strings.Contains(name, ".piccolo-")
 }
 
-// DeliveryFormat is the first format whose nodes deliver edits to writable project paths, and unpack Layers.
-const DeliveryFormat = 4
-
-// RemovalFormat is the first format whose nodes remove project files only on request, and accept choices for single
-// paths.
-const RemovalFormat = 5
-
 // ValidDelivery reports whether id can be a Mount.Delivery.
 func ValidDelivery(id string) bool {
 	return len(id) <= 40 && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""

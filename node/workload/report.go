@@ -152,8 +152,7 @@ type Report struct {
 	Volumes []string `json:"volumes,omitempty"`
 	// Shares holds the node's network file systems.
 	Shares Shares `json:"shares,omitempty"`
-	// Networks lists the names of Podman's networks, sorted. Podman always has one, so an empty list means unknown, as
-	// with an older node.
+	// Networks lists the names of Podman's networks, sorted. Podman always has one, so an empty list means unknown.
 	Networks  []string           `json:"networks,omitempty"`
 	Resources topology.Resources `json:"resources"`
 	Platform  topology.Platform  `json:"platform"`
@@ -202,11 +201,11 @@ type HeartbeatReply struct {
 	// MasterTime is a time hint for boards without a battery-backed clock.
 	MasterTime time.Time `json:"master_time"`
 	// Lease is how long no other node will run this node's exclusive instances, measured from when the heartbeat was
-	// sent. Older masters send 0.
+	// sent.
 	Lease time.Duration `json:"lease"`
 	// History reports how much of the node's history the masters have.
 	History HistoryReply `json:"-"`
-	// NewestPlan is the latest revision of any other node's plan. Older masters send 0.
+	// NewestPlan is the latest revision of any other node's plan.
 	NewestPlan int64 `json:"newest_plan"`
 }
 

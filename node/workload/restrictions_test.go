@@ -50,9 +50,6 @@ func TestProbesUseTheWebsitesName(t *testing.T) {
 	if len(got.Live.Test) != 2 || !slices.Equal(got.Ready.Test, []string{"HTTPS", "80", "shop.test"}) || !got.Ready.Dials() || len(s.Spec.Ready.Test) != 2 {
 		t.Errorf("the node probes %q and %q, and the plan has %q", got.Live.Test, got.Ready.Test, s.Spec.Ready.Test)
 	}
-	if i.Requires().Format != 4 || (Web{TLS: true}).Requires().Format != 4 {
-		t.Error("HTTPS does not require format 4")
-	}
 }
 
 func TestStricterSettingsOfAWebsiteAreKept(t *testing.T) {

@@ -119,11 +119,6 @@ func (s Service) Does(action RuleAction) bool {
 	return slices.ContainsFunc(s.Rules, func(r Rule) bool { return r.Do == action })
 }
 
-// HasRuleUser reports whether one of the service's rules sets a User.
-func (s Service) HasRuleUser() bool {
-	return slices.ContainsFunc(s.Rules, func(r Rule) bool { return r.User != "" })
-}
-
 // IsJob reports whether the service's container runs only when a DoRun rule starts it.
 func (s Service) IsJob() bool { return s.Does(DoRun) }
 

@@ -38,7 +38,7 @@ type AppStatus struct {
 	// Previous is the default target of a rollback, or 0 if there is none.
 	Previous int      `json:"previous_revision,omitempty"`
 	State    AppState `json:"state"`
-	// Verdict is the outcome of the latest change. Masters before format 4 omit it.
+	// Verdict is the outcome of the latest change.
 	Verdict Verdict `json:"verdict,omitempty"`
 	// Reason explains the state, and Log holds the last output lines of the failed container.
 	Reason   string          `json:"reason,omitempty"`

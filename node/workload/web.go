@@ -201,18 +201,6 @@ func parseNetworks(noun, list string) ([]netip.Prefix, error) {
 	return out, nil
 }
 
-// Requires returns the format that a node must support to serve the host.
-func (w Web) Requires() Requirement {
-	var r Requirement
-	r.need(1, "x-piccolo: {host: …}", true)
-	r.need(2, "x-piccolo: {protocol: h2c}", w.H2C)
-	r.need(2, "x-piccolo: {trusted_proxies: …}", w.TrustedProxies != "")
-	r.need(2, "x-piccolo: {path: …}", w.Path != "")
-	r.need(accessFormat, "x-piccolo: {allow_from: …} and {basic_auth: …}", w.Restricted())
-	r.need(tlsFormat, "x-piccolo: {protocol: https}", w.TLS)
-	return r
-}
-
 // hosts checks that services that share a hostname have different paths and the same certificate.
 func (a App) hosts(f findings) {
 	services := map[string]string{} // by route

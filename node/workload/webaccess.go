@@ -5,18 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// accessFormat is the first format with WebAccess, and tlsFormat the first with HTTPS for services and probes.
-const accessFormat, tlsFormat = 3, 4
-
 // WebAccess restricts a website. A request must meet every condition that is set.
 type WebAccess struct {
-	// Port replaces the website's own port, which must be 0. An older node, master or client that drops the restriction
+	// Port replaces the website's own port, which must be 0. A client that drops the restriction
 	// therefore has no port to forward to.
 	Port int `json:"port"`
 	// AllowFrom is a comma-separated list of the clients' addresses and networks.
@@ -30,7 +26,7 @@ type WebAccess struct {
 // Restricted reports whether the website has an access restriction.
 func (w Web) Restricted() bool { return w.Access != WebAccess{} }
 
-// Target returns the container's HTTP port. It is 0 if an older release has dropped Access.
+// Target returns the container's HTTP port. It is 0 if a client has dropped Access.
 func (w Web) Target() int { return cmp.Or(w.Access.Port, w.Port) }
 
 // Networks parses AllowFrom.
@@ -50,27 +46,6 @@ func (w Web) validateAccess(f findings) {
 	}
 	_, err := w.Access.Networks()
 	f.check(err)
-}
-
-// ForFormat returns the network as a node of the given format reads it. The node's plan thus changes when the node is
-// upgraded, and it fetches what it could not read before.
-func (n *ClusterNetwork) ForFormat(format int) *ClusterNetwork {
-	if n == nil || format >= tlsFormat {
-		return n
-	}
-	out := *n
-	out.Services = slices.Clone(n.Services)
-	for i, v := range out.Services {
-		if v.Web != nil {
-			w := *v.Web
-			w.TLS = false
-			if format < accessFormat {
-				w.Access = WebAccess{}
-			}
-			out.Services[i].Web = &w
-		}
-	}
-	return &out
 }
 
 // WebLogin is the password of a website's user.

@@ -391,11 +391,6 @@ func (c *HTTP) refusal(res *http.Response) error {
 		return c.notPiccolo(fmt.Errorf("unexpected status %s", res.Status))
 	}
 	p.Status = res.StatusCode
-	// Masters before format 4 send only this header, and may do so in the middle of a long operation.
-	retryLater := p.Status == http.StatusServiceUnavailable && res.Header.Get("Retry-After") != ""
-	if retryLater && res.Request.Header.Get("Accept") == "application/json" {
-		p.NotStarted = true
-	}
 	return p.Err()
 }
 

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -271,27 +270,10 @@ func (c *HTTP) Deploy(ctx context.Context, app workload.App, dryRun bool, change
 // Submit is like Deploy, with all options of the request. The name is that of r.App.
 func (c *HTTP) Submit(ctx context.Context, r api.DeployRequest) (api.Deployment, error) {
 	r.Name = r.App.Name
-	r.App = c.forMasters(ctx, r.App)
 	slow := c.withHeaderTimeout(deployTimeouts * c.opts.Timeout)
 	defer slow.Close()
 	slow.opts.Timeout *= deployTimeouts
 	return api.DeployApp.Call(ctx, slow, r)
-}
-
-// forMasters clears Placement.Floating if a master is too old to accept it. Such a master lets the service move anyway.
-func (c *HTTP) forMasters(ctx context.Context, app workload.App) workload.App {
-	if !slices.ContainsFunc(app.Services, func(s workload.Service) bool { return s.Placement.Floating }) {
-		return app
-	}
-	nodes, _ := c.Nodes(ctx) // on error, the master decides
-	isOlderMaster := func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.Format < 3 }
-	if slices.ContainsFunc(nodes.Value, isOlderMaster) {
-		app = app.Clone()
-		for i := range app.Services {
-			app.Services[i].Placement.Floating = false
-		}
-	}
-	return app
 }
 
 // RollBack makes an older revision the desired one. Revision 0 means the previous revision.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"net/url"
-	"slices"
 	"time"
 
 	"piccolo.io/piccolo/node/alerting"
@@ -13,7 +12,6 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/metrics"
-	"piccolo.io/piccolo/topology"
 )
 
 const silencesPath = "/api/v1/silences"
@@ -65,24 +63,7 @@ func (c *HTTP) VerifyAudit(ctx context.Context) (auth.AuditVerdict, error) {
 
 // Acknowledge dismisses a resolved alert, or stops the reminders for an active one.
 func (c *HTTP) Acknowledge(ctx context.Context, id string) (api.Acknowledgement, error) {
-	return Acknowledge(ctx, c, id)
-}
-
-// Acknowledge is [HTTP.Acknowledge] for any op.Doer.
-func Acknowledge(ctx context.Context, c op.Doer, id string) (api.Acknowledgement, error) {
-	a, err := api.Acknowledge.Call(ctx, c, id)
-	if err != nil && api.Classify(err).Kind == api.KindNotFound && mayBeFormat0(ctx, c) {
-		// format 0 has only the older route
-		_, err = api.AcknowledgeAlert.Call(ctx, c, id)
-	}
-	return a, err
-}
-
-// mayBeFormat0 reports whether any master may still use format 0.
-func mayBeFormat0(ctx context.Context, c op.Doer) bool {
-	nodes, err := api.ListNodes.Call(ctx, c, op.None{})
-	isFormat0Master := func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.Format == 0 }
-	return err != nil || slices.ContainsFunc(nodes, isFormat0Master)
+	return api.Acknowledge.Call(ctx, c, id)
 }
 
 // AlertConfig returns the channels, rules and routes.

@@ -292,13 +292,12 @@ func TestOnlySafeRequestsRepeat(t *testing.T) {
 		fail              func(http.ResponseWriter)
 		repeated, unknown string
 	}{
-		"not started":       {func(w http.ResponseWriter) { refuse(w, api.NotStarted(storeerr.ErrClosed)) }, "read change deploy long recreate", ""},
-		"a released master": {later(api.KindUnavailable), "read change deploy recreate", ""},
-		"interrupted":       {func(w http.ResponseWriter) { refuse(w, storeerr.ErrDeposed) }, "read deploy", ""},
-		"connection lost":   {func(http.ResponseWriter) { panic(http.ErrAbortHandler) }, "read deploy", "change long recreate"},
-		"too many":          {later(api.KindTooMany), "read", ""},
-		"unavailable":       {func(w http.ResponseWriter) { problem(w, api.KindUnavailable) }, "", ""},
-		"denied":            {func(w http.ResponseWriter) { problem(w, api.KindDenied) }, "", ""},
+		"not started":     {func(w http.ResponseWriter) { refuse(w, api.NotStarted(storeerr.ErrClosed)) }, "read change deploy long recreate", ""},
+		"interrupted":     {func(w http.ResponseWriter) { refuse(w, storeerr.ErrDeposed) }, "read deploy", ""},
+		"connection lost": {func(http.ResponseWriter) { panic(http.ErrAbortHandler) }, "read deploy", "change long recreate"},
+		"too many":        {later(api.KindTooMany), "read", ""},
+		"unavailable":     {func(w http.ResponseWriter) { problem(w, api.KindUnavailable) }, "", ""},
+		"denied":          {func(w http.ResponseWriter) { problem(w, api.KindDenied) }, "", ""},
 	} {
 		for name, send := range requests {
 			var asked atomic.Int32

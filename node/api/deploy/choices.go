@@ -16,9 +16,6 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// PathChoices names, for an error, what needs workload.RemovalFormat.
-const PathChoices = "--remove-files and flags with =PATH"
-
 // Choices holds the user's decisions about the writable paths of a project.
 type Choices struct {
 	// Conflicts is Overwrite, Keep or empty. It applies to the files that Paths does not name.
@@ -65,18 +62,6 @@ func (c Choices) checkPaths(writable []compose.Writable) error {
 		}
 	}
 	return nil
-}
-
-// RefuseRemovals returns an error if a comparison's changes include files that the project lacks. Only format 4 lists
-// those, and it removes them whatever the user has chosen.
-func RefuseRemovals(who, dir string, changed, project tree.Tree) error {
-	removed := changed.Without(project)
-	if len(removed) == 0 {
-		return nil
-	}
-	return api.Conflictf("nothing was deployed, because %s has an older version of piccolo, which would remove "+
-		"the files that the project no longer has: %s", who, removed.List(dir)).
-		WithHint("run `piccolo upgrade` first, or deploy from a copy of the project that has these files")
 }
 
 func (d *Deliveries) command() string { return cmp.Or(d.Command, "piccolo deploy") }

@@ -196,13 +196,8 @@ func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
 			return err
 		}
 		c, err := d.compare(ctx, r, w)
-		if err == nil {
-			err = RefuseRemovals("the cluster", w.Source, c.Changed, w.Files)
-		}
 		_, _, undecided := r.Choices().Resolve(c.Conflicts)
 		switch {
-		case err != nil && api.Classify(err).Kind == api.KindNotFound: // a master of an earlier release
-			c.Skipped = "the cluster's version of piccolo is too old"
 		case err != nil:
 			return err
 		case len(undecided) > 0:

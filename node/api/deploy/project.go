@@ -33,7 +33,7 @@ func (k KeptProject) Deployed() compose.Deployed {
 	return compose.Deployed{Project: k.Project, App: k.Spec}
 }
 
-// IfKept filters the result of GetProject: a new app, or a master of an earlier release, just has no project.
+// IfKept filters the result of GetProject: a new app just has no project.
 func IfKept(kept KeptProject, err error) (KeptProject, error) {
 	if err != nil && api.Classify(err).Kind == api.KindNotFound {
 		return KeptProject{}, nil

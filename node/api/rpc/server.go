@@ -187,7 +187,7 @@ func (s *server) ReceiveConfig(ctx context.Context, x *piccolov1.ConfigRequest) 
 	if err != nil || plan == nil {
 		return &piccolov1.ConfigResponse{}, err
 	}
-	rest, compressed := split.Compress(*plan, int(x.GetFormat()))
+	rest, compressed := split.Compress(*plan)
 	sent := piccolov1.FromPlan(rest)
 	if sent != nil {
 		sent.Compressed = compressed

@@ -53,7 +53,7 @@ func member(t testing.TB, ca *pki.CA, role topology.Role) *pki.Identity {
 func write(t testing.TB, by, to *pki.Identity, epoch workload.Epoch, revision int64) []byte {
 	t.Helper()
 	p := workload.Plan{Node: to.ID(), Revision: revision, LogLevel: "info", Instances: []workload.Instance{{ID: "web-web-1-0"}}}
-	return must[[]byte](t)(Write(by, must[[]byte](t)(to.PublicKey()), topology.Format, epoch, p, by.Certificate().NotBefore.Add(time.Hour)))
+	return must[[]byte](t)(Write(by, must[[]byte](t)(to.PublicKey()), epoch, p, by.Certificate().NotBefore.Add(time.Hour)))
 }
 
 // island is nodes that hear each other and perhaps a master.

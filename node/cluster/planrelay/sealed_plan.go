@@ -41,19 +41,16 @@ type SealedPlan struct {
 	Signature   []byte `json:"signature"`
 }
 
-// content is the plaintext of SealedPlan.Sealed. A zero byte and the plan's compressed part may follow it, which makes
-// an older release reject the plan.
+// content is the plaintext of SealedPlan.Sealed. A zero byte and the plan's compressed part may follow it.
 type content struct {
 	Epoch workload.Epoch `json:"epoch"`
 	Plan  workload.Plan  `json:"plan"`
 }
 
 // Write encrypts p with key, signs it as the master by, and returns the encoded sealed plan. It returns pki.ErrWrongKey
-// if key is not the public key of the plan's node. format is that of the node.
-func Write(
-	by *pki.Identity, key []byte, format int, epoch workload.Epoch, p workload.Plan, now time.Time,
-) ([]byte, error) {
-	p, compressed := split.Compress(p, format)
+// if key is not the public key of the plan's node.
+func Write(by *pki.Identity, key []byte, epoch workload.Epoch, p workload.Plan, now time.Time) ([]byte, error) {
+	p, compressed := split.Compress(p)
 	inner, err := json.Marshal(content{Epoch: epoch, Plan: p})
 	if err != nil {
 		return nil, fmt.Errorf("write plan %d of node %s: %w", p.Revision, p.Node, err)

@@ -36,11 +36,11 @@ func TestSealedPlanOpensOnlyForItsNode(t *testing.T) {
 		t.Errorf("another node opens it: %v, want ErrWrongKey", err)
 	}
 	key := must[[]byte](t)(y.PublicKey())
-	if _, err := Write(m, key, topology.Format, epoch, workload.Plan{Node: x.ID(), Revision: 5}, time.Now()); !errors.Is(err, pki.ErrWrongKey) {
+	if _, err := Write(m, key, epoch, workload.Plan{Node: x.ID(), Revision: 5}, time.Now()); !errors.Is(err, pki.ErrWrongKey) {
 		t.Errorf("sealed to another node's key: %v, want ErrWrongKey", err)
 	}
 	huge := workload.Plan{Node: y.ID(), Revision: 5, Name: string(make([]byte, MaxSealedPlan))}
-	if _, err := Write(m, key, topology.Format, epoch, huge, time.Now()); err == nil {
+	if _, err := Write(m, key, epoch, huge, time.Now()); err == nil {
 		t.Error("a sealed plan of any size is written")
 	}
 }
@@ -50,7 +50,7 @@ func TestSealedPlanOfNoMaster(t *testing.T) {
 	m, x := member(t, ca, topology.RoleMaster), member(t, ca, topology.RoleSub)
 	raw := write(t, m, x, workload.FirstEpoch(), 60)
 	key := must[[]byte](t)(x.PublicKey())
-	old := must[[]byte](t)(Write(m, key, topology.Format, workload.FirstEpoch(), workload.Plan{Node: x.ID(), Revision: 60}, time.Unix(0, 0)))
+	old := must[[]byte](t)(Write(m, key, workload.FirstEpoch(), workload.Plan{Node: x.ID(), Revision: 60}, time.Unix(0, 0)))
 	for name, c := range map[string]struct {
 		raw  []byte
 		want error
@@ -90,19 +90,16 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-func TestPlanCompressionFollowsFormat(t *testing.T) {
+func TestLargePlanIsCompressed(t *testing.T) {
 	ca := authority(t, "home")
 	m, x := member(t, ca, topology.RoleMaster), member(t, ca, topology.RoleSub)
 	want := workload.Plan{Node: x.ID(), Revision: 5, Instances: []workload.Instance{{ID: "i-1"}}, Network: &workload.ClusterNetwork{Services: make([]workload.NetworkService, 200)}}
-	for format, plain := range map[int]bool{2: true, 3: false} {
-		raw := must[[]byte](t)(Write(m, must[[]byte](t)(x.PublicKey()), format, workload.FirstEpoch(), want, m.Certificate().NotBefore.Add(time.Hour)))
-		l := must[SealedPlan](t)(Read(x.CA(), raw))
-		if _, got, err := l.Open(x); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("format %d: got %+v, %v", format, got, err)
-		}
-		// An older release decodes the content as JSON, and so rejects a compressed plan.
-		if inner := must[[]byte](t)(x.Unseal(purpose, l.Sealed)); json.Valid(inner) != plain || len(inner) > 2000 != plain {
-			t.Errorf("format %d: %d bytes, JSON: %v", format, len(inner), json.Valid(inner))
-		}
+	raw := must[[]byte](t)(Write(m, must[[]byte](t)(x.PublicKey()), workload.FirstEpoch(), want, m.Certificate().NotBefore.Add(time.Hour)))
+	l := must[SealedPlan](t)(Read(x.CA(), raw))
+	if _, got, err := l.Open(x); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v", got, err)
+	}
+	if inner := must[[]byte](t)(x.Unseal(purpose, l.Sealed)); len(inner) > 2000 {
+		t.Errorf("got %d bytes, want at most 2000", len(inner))
 	}
 }

@@ -50,11 +50,9 @@ func ApplyFile(ctx context.Context, file string, v any, apply func() error) erro
 		return api.Invalidf("%s: %w", file, err)
 	}
 	err = apply()
-	if e, ok := errors.AsType[*api.Error](err); ok && e.Kind == api.KindInvalid {
-		if place := cmp.Or(e.Field, legacyField(e)); place != "" {
-			message := fmt.Sprintf("%s: line %d: %s", file, lineAt(doc.Content[0], place), e.Message)
-			return &api.Error{Kind: e.Kind, Message: message, Hint: e.Hint}
-		}
+	if e, ok := errors.AsType[*api.Error](err); ok && e.Kind == api.KindInvalid && e.Field != "" {
+		message := fmt.Sprintf("%s: line %d: %s", file, lineAt(doc.Content[0], e.Field), e.Message)
+		return &api.Error{Kind: e.Kind, Message: message, Hint: e.Hint}
 	}
 	return err
 }

@@ -5,7 +5,6 @@ import (
 
 	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/op"
 )
 
@@ -44,7 +43,7 @@ func Commands() []op.Command {
 }
 
 func runAcknowledge(ctx context.Context, c op.Doer, id string) (op.Output, error) {
-	answer, err := client.Acknowledge(ctx, c, id)
+	answer, err := api.Acknowledge.Call(ctx, c, id)
 	text := "Alert " + id + " acknowledged."
 	if answer.Stands {
 		text += " It stays active until its cause is resolved, but no reminders are sent."

@@ -43,7 +43,6 @@ func Serve(h *feature.Host) {
 		Tag:       "alerting",
 		Noun:      "alert configuration",
 		List:      "piccolo alert config",
-		Format:    1,
 		Limit:     1,
 		Unplanned: true,
 	})
@@ -53,7 +52,7 @@ func Serve(h *feature.Host) {
 	})
 	h.RulesChanged = m.reconfigured.send
 	// An outbox is deleted with its channel, so it needs no limit.
-	outboxKind := records.Kind{Prefix: "notices", Tag: "notices", Noun: "notification", Format: 1}
+	outboxKind := records.Kind{Prefix: "notices", Tag: "notices", Noun: "notification"}
 	m.outboxes = feature.OpenDirect[alerting.Outbox](h, outboxKind)
 	op.HandleAction(h.Router, api.AcknowledgeAlert, m.acknowledgeAlert)
 	op.Handle(h.Router, api.Acknowledge, m.acknowledge)
@@ -118,9 +117,6 @@ func (m *manager) putAlertConfig(
 ) (alerting.Config, error) {
 	c := r.Config
 	if err := c.Validate(m.secret); err != nil {
-		return c, err
-	}
-	if err := topology.Understood(m.h.Masters(), 1, "alert channels and rules"); err != nil {
 		return c, err
 	}
 	have := m.current()

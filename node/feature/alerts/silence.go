@@ -64,7 +64,6 @@ func serveSilences(h *feature.Host) silencer {
 		Tag:       "silence",
 		Noun:      "silence",
 		List:      "piccolo alert silences",
-		Format:    1,
 		Limit:     alerting.MaxSilences,
 		Unplanned: true,
 	})}

@@ -63,7 +63,7 @@ func repeated(cluster string, s *workload.ClusterSummary, active []workload.Aler
 	}
 	seen := map[string]int{}
 	for _, a := range s.Alerts[:min(len(s.Alerts), maxSummaryAlerts)] {
-		key := a.Node + "\n" + cmp.Or(a.ID, a.RaisedAt.UTC().String()) // an older child sends no IDs
+		key := a.Node + "\n" + cmp.Or(a.ID, a.RaisedAt.UTC().String()) // a stored summary may have no IDs
 		seen[key]++
 		id := fmt.Sprintf("%.6x", sha256.Sum256(fmt.Appendln(nil, cluster, key, seen[key])))
 		if a.Severity.Rank() < 0 { // from a later release

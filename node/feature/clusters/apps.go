@@ -137,13 +137,10 @@ func (m *manager) putClusterApp(
 	if err := m.checkSelector(a.Selector); err != nil {
 		return workload.ClusterAppStatus{}, err
 	}
-	// An older leader would neither send images nor wait for a canary.
-	if topology.Understood(m.h.Masters(), 3, "") == nil {
-		if a.App, err = m.pinImages(a.App); err != nil {
-			return workload.ClusterAppStatus{}, err
-		}
-		a.Trial = m.newTrial(r.Name)
+	if a.App, err = m.pinImages(a.App); err != nil {
+		return workload.ClusterAppStatus{}, err
 	}
+	a.Trial = m.newTrial(r.Name)
 	if err := m.writeApp(ctx, a, userOf(p)); err != nil {
 		return workload.ClusterAppStatus{}, err
 	}

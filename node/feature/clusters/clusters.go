@@ -84,7 +84,6 @@ func Serve(h *feature.Host) {
 		Tag:       "cluster-child",
 		Noun:      "child cluster",
 		List:      "piccolo cluster ls",
-		Format:    1,
 		Limit:     maxChildren,
 		Unplanned: true,
 	})
@@ -93,7 +92,6 @@ func Serve(h *feature.Host) {
 		Tag:       "cluster-parent",
 		Noun:      "parent cluster",
 		List:      "piccolo cluster ls",
-		Format:    1,
 		Limit:     1,
 		Unplanned: true,
 	})
@@ -103,7 +101,6 @@ func Serve(h *feature.Host) {
 		Tag:       "cluster-app",
 		Noun:      "cluster app",
 		List:      "piccolo cluster app ls",
-		Format:    1,
 		Unplanned: true,
 	})
 	m.policy = feature.Open[policyRecord](h, records.Kind{
@@ -111,7 +108,6 @@ func Serve(h *feature.Host) {
 		Tag:       "cluster-policy",
 		Noun:      "cluster policy",
 		List:      "piccolo cluster policy show",
-		Format:    3,
 		Limit:     1,
 		Unplanned: true,
 	})

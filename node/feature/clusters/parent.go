@@ -109,9 +109,6 @@ func (m *manager) joinParent(
 		return none, fmt.Errorf("%w: cluster %s is the parent of %s: a cluster cannot be both a parent and a child",
 			topology.ErrTransition, own.Name, strings.Join(children, ", "))
 	}
-	if err := topology.Understood(m.h.Masters(), 1, "a parent cluster"); err != nil {
-		return none, err
-	}
 	token, err := auth.ParseJoinToken(r.Token)
 	if err != nil {
 		return none, fmt.Errorf("%w: %w", topology.ErrInvalid, err)

@@ -176,7 +176,7 @@ func (m *manager) applyPolicy(ctx context.Context, p policyRecord) error {
 	case r.Value.Policy.After(p.Revision):
 		return errors.New("this cluster has a newer revision")
 	}
-	if err := cmp.Or(topology.Understood(m.h.Masters(), 3, "a policy"), p.Policy.validate()); err != nil {
+	if err := p.Policy.validate(); err != nil {
 		return err
 	}
 	by := auth.Parent(p.By)

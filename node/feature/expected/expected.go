@@ -54,7 +54,6 @@ func Serve(h *feature.Host) {
 		Tag:       "expected-node",
 		Noun:      "expected board",
 		List:      "piccolo node expect ls",
-		Format:    1,
 		Limit:     maxExpected,
 		Unplanned: true,
 	})}

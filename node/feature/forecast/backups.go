@@ -30,7 +30,7 @@ func (s *server) addBackupTimes(ctx context.Context, c *loss.Cluster) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	others := slices.DeleteFunc(s.h.Masters(), func(n topology.Node) bool {
-		return n.ID == s.h.Self() || n.Lost() || n.Format < askFormat
+		return n.ID == s.h.Self() || n.Lost()
 	})
 	for _, reply := range feature.Ask[map[string]loss.Backup](ctx, s.h, others, backupTimes, nil) {
 		maps.Copy(c.Backups, reply.Value)

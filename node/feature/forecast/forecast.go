@@ -18,9 +18,7 @@ import (
 )
 
 const (
-	// askFormat is the first format whose nodes have this feature's handlers.
-	askFormat = 5
-	// askTimeout limits the wait for their answers.
+	// askTimeout limits the wait for the answers of other nodes.
 	askTimeout = 2 * time.Second
 )
 

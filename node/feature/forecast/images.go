@@ -102,7 +102,7 @@ func (s *imageSurvey) localImages() (images []string) {
 // nodes returns the nodes that can answer.
 func (s *imageSurvey) nodes() []topology.Node {
 	return slices.DeleteFunc(s.h.Cluster.Nodes(), func(n topology.Node) bool {
-		return n.Status != topology.StatusReady || n.Format < askFormat
+		return n.Status != topology.StatusReady
 	})
 }
 

@@ -25,8 +25,6 @@ import (
 const (
 	// forgetName identifies the nodes' handler that deletes the output of the apps in its request.
 	forgetName = "forget-previous-logs"
-	// forgetFormat is the first format whose nodes have that handler.
-	forgetFormat = 4
 	// forgetAgain is the pause after a node did not answer.
 	forgetAgain = 10 * time.Second
 )
@@ -68,7 +66,7 @@ func (f *forgetter) step(ctx context.Context, w records.Writer) (again time.Dura
 			continue
 		}
 		unreachable := n.Lost() || n.Status == topology.StatusPending
-		if unreachable || topology.Understood([]topology.Node{n}, forgetFormat, "") != nil {
+		if unreachable {
 			continue
 		}
 		a := feature.Ask[[]string](ctx, f.h, []topology.Node{n}, forgetName, owed)[0]

@@ -17,8 +17,6 @@ import (
 
 const (
 	name = "listening"
-	// format is the first in which nodes answer.
-	format = 5
 	// askTimeout is short, because a node that hangs must not hold up a status or a deploy.
 	askTimeout = time.Second
 )
@@ -157,7 +155,7 @@ func (c *checker) ask(ctx context.Context, subjects []subject) map[string]socket
 		involved[s.node] = true
 	}
 	nodes := slices.DeleteFunc(c.h.Cluster.Nodes(), func(n topology.Node) bool {
-		return !involved[n.ID] || n.Format < format || n.Lost()
+		return !involved[n.ID] || n.Lost()
 	})
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

@@ -74,7 +74,6 @@ func Serve(h *feature.Host) {
 		Tag:       "shown-notes",
 		Noun:      "shown note",
 		List:      "piccolo deploy --dry-run",
-		Format:    5,
 		Unplanned: true,
 	})
 	s := server{h: h, shown: shown}

@@ -30,7 +30,7 @@ type attempt struct {
 }
 
 // need returns the node's part of the report: true if it needs a reboot, the release of a newer kernel that it has
-// already failed to boot, or nil. Older masters ignore a release.
+// already failed to boot, or nil.
 func need(flagged bool, kernel, boot string, last attempt) any {
 	switch {
 	case flagged, kernel != "" && (kernel != last.Kernel || boot == last.Boot):

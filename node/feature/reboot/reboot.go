@@ -84,7 +84,7 @@ type server struct {
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
 	s := &server{Host: h, reboots: feature.Open[Reboot](h, records.Kind{
-		Prefix: "reboots", Tag: "reboot", Noun: "reboot", List: "piccolo node reboot", Format: 2, Limit: 1,
+		Prefix: "reboots", Tag: "reboot", Noun: "reboot", List: "piccolo node reboot", Limit: 1,
 	})}
 	op.Handle(h.Router, Start, s.start)
 	op.Handle(h.Router, Get, s.get)
@@ -156,9 +156,6 @@ func (s *server) begin(
 	}
 	f, err := s.facts(ctx)
 	if err != nil {
-		return Reboot{}, err
-	}
-	if err := topology.Understood(f.masters(), 2, "reboots"); err != nil {
 		return Reboot{}, err
 	}
 	excluded := func(n topology.Node) bool { return !q.All || n.Status == topology.StatusPending }

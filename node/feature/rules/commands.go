@@ -171,9 +171,6 @@ func RunToEnd(ctx context.Context, c op.Doer, ref Ref) (workload.RuleRun, error)
 	request := RunRequest{Ref: ref, ID: rand.Text()}
 	began := time.Now().Round(0) // the monotonic clock stops while a laptop sleeps
 	run, first := Run.Call(ctx, c, request)
-	if cannotResume(first) {
-		return Run.Call(ctx, c, RunRequest{Ref: ref})
-	}
 	if first == nil || api.Classify(first).NotStarted {
 		return run, first
 	}
@@ -182,9 +179,6 @@ func RunToEnd(ctx context.Context, c op.Doer, ref Ref) (workload.RuleRun, error)
 		run, err = Run.Call(ctx, c, request)
 		return err
 	})
-	if cannotResume(err) {
-		return run, first
-	}
 	return run, err
 }
 

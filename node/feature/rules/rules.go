@@ -129,12 +129,11 @@ func Serve(h *feature.Host) {
 func serve(h *feature.Host) *server {
 	s := &server{
 		Host: h, changed: make(chan struct{}, 1),
-		rules: feature.Open[stored](h, records.Kind{Prefix: "rules", Tag: "rule", Noun: "rule", Format: 2}),
+		rules: feature.Open[stored](h, records.Kind{Prefix: "rules", Tag: "rule", Noun: "rule"}),
 		signals: feature.Open[storedSignal](h, records.Kind{
 			Prefix: "signals",
 			Tag:    "signal",
 			Noun:   "signal",
-			Format: 2,
 		}),
 	}
 	s.table.Do = map[workload.RuleAction]action.Func{

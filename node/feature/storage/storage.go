@@ -152,9 +152,6 @@ func (s *server) ask(ctx context.Context, node string, step Step, out any) error
 	if err != nil {
 		return err
 	}
-	if err := topology.Understood([]topology.Node{n}, 4, "listing and changing disks"); err != nil {
-		return err
-	}
 	stream, err := s.Open(ctx, n.ID, name, step)
 	if err != nil {
 		return err

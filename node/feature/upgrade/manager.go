@@ -45,14 +45,13 @@ const (
 func Serve(h *feature.Host) {
 	m := &manager{h: h}
 	m.upgrade = feature.Open[upgradeplan.Upgrade](h, records.Kind{
-		Prefix: "upgrade", Tag: "upgrade", Noun: "upgrade", List: "piccolo upgrade status", Format: 1, Limit: 1,
+		Prefix: "upgrade", Tag: "upgrade", Noun: "upgrade", List: "piccolo upgrade status", Limit: 1,
 	})
 	m.keys = feature.OpenDirect[upgradeplan.ReleaseKey](h, records.Kind{
 		Prefix: "release-keys",
 		Tag:    "release-key",
 		Noun:   "release key",
 		List:   "piccolo upgrade trust",
-		Format: 1,
 		Limit:  maxKeys,
 		Full:   "run `piccolo upgrade distrust ID` to remove one",
 	})
@@ -171,7 +170,7 @@ func (m *manager) plan(ctx context.Context, r upgradeplan.UpgradeRequest) (upgra
 	u.Key = key
 	u.NewStore = manifest.Store != store.EtcdVersion()
 	u.Message = c.missingMaster()
-	return u, topology.Understood(m.h.Masters(), 1, "upgrades")
+	return u, nil
 }
 
 // startUpgrade replaces the previous upgrade, which must not be running.

@@ -229,7 +229,7 @@ func orderID(u upgradeplan.Upgrade, s upgradeplan.UpgradeStep) string {
 
 // order returns the upgrade order for a node's plan, or nil.
 func order(u upgradeplan.Upgrade, n topology.Node) *upgradeplan.UpgradeOrder {
-	if u.State == upgradeplan.UpgradeDone || n.Format < 1 {
+	if u.State == upgradeplan.UpgradeDone {
 		return nil
 	}
 	var o upgradeplan.UpgradeOrder

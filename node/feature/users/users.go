@@ -28,10 +28,9 @@ var (
 		Tag:    "account",
 		Noun:   "user",
 		List:   "piccolo user ls",
-		Format: 1,
 		Limit:  maxUsers,
 	}
-	keyKind = records.Kind{Prefix: "keys", Tag: "key", Noun: "key", List: "piccolo key ls", Format: 1, Limit: maxKeys}
+	keyKind = records.Kind{Prefix: "keys", Tag: "key", Noun: "key", List: "piccolo key ls", Limit: maxKeys}
 )
 
 // RevokeAll deletes all keys and passwords from a store that no master runs on. Users keep their roles. A password's

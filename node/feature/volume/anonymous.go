@@ -3,7 +3,6 @@ package volume
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -222,12 +221,6 @@ func (s *server) anonymousCargo(
 	ctx context.Context, volumes []place.Volume, from, to topology.Node, need transfer.Space,
 ) (*cargo, error) {
 	c := &cargo{server: s}
-	for _, i := range s.ReportOf(from.ID).Instances {
-		moves := hasService(volumes, i.App, i.Service)
-		if err := anonymous.Supported(from); err != nil && len(i.Anonymous) > 0 && moves {
-			return nil, fmt.Errorf("service %s/%s would lose %s: %w", i.App, i.Service, i.Anonymous[0], err)
-		}
-	}
 	for _, v := range s.anonymousOf(volumes) {
 		if v.Node.ID != from.ID {
 			continue
@@ -243,9 +236,6 @@ func (s *server) anonymousCargo(
 	}
 	if len(c.volumes) == 0 {
 		return c, nil
-	}
-	if err := anonymous.Supported(to); err != nil {
-		return nil, err
 	}
 	there, err := transfer.On(s.Host, to.ID).Stat(ctx, c.volumes[0].Place())
 	if err != nil {

@@ -77,22 +77,13 @@ func Commands() []op.Command {
 	}, takeoverCommand(), repairCommand(), snapshotCommand()}
 }
 
-// Copies calls List. Older masters list only named volumes.
-func Copies(ctx context.Context, c op.Doer, q VolumeQuery) ([]VolumeCopy, error) {
-	list, err := List.Call(ctx, c, q)
-	if err != nil && api.Classify(err).Kind == api.KindNotFound {
-		_, err = api.ListVolumes.Spec().Send(ctx, c, api.AppQuery{App: q.App}, &list)
-	}
-	return list, err
-}
-
 type listFlags struct {
 	VolumeQuery
 	Of string `arg:""`
 }
 
 func runList(ctx context.Context, c op.Doer, r listFlags) (op.Output, error) {
-	list, err := Copies(ctx, c, VolumeQuery{App: cmp.Or(r.Of, r.App), Sizes: true})
+	list, err := List.Call(ctx, c, VolumeQuery{App: cmp.Or(r.Of, r.App), Sizes: true})
 	out := op.Output{
 		Value:   list,
 		Text:    "No volumes found.",

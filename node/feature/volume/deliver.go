@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"io"
 	"maps"
@@ -94,39 +93,11 @@ func (s *server) onHolders(
 				WithHint("deploy again when the node is back")
 			return cmp.Or[error](s.places.Restarting(n.ID), lost)
 		}
-		if err := topology.Understood([]topology.Node{n}, workload.DeliveryFormat, "file deliveries"); err != nil {
-			return err
-		}
-		if !d.Paths.IsZero() {
-			if err := topology.Understood([]topology.Node{n}, workload.RemovalFormat, deploy.PathChoices); err != nil {
-				return err
-			}
-		}
 		if err := do(n, h.path, d, body()); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// compareOn compares a path on one node. It fails if the node is of a release that would remove files
-// without being asked.
-func (s *server) compareOn(ctx context.Context, n topology.Node, path string, d transfer.Delivery, list io.Reader,
-) (transfer.Comparison, error) {
-	node := transfer.On(s.Host, n.ID)
-	if n.Format >= workload.RemovalFormat {
-		return node.Compare(ctx, path, d, list)
-	}
-	var files tree.Tree
-	text, err := io.ReadAll(io.LimitReader(list, transfer.MaxListing))
-	if err != nil || json.Unmarshal(text, &files) != nil {
-		return transfer.Comparison{}, api.Invalidf("the list of files is incomplete or invalid")
-	}
-	c, err := node.Compare(ctx, path, d, bytes.NewReader(text))
-	if err != nil {
-		return c, err
-	}
-	return c, deploy.RefuseRemovals("node "+n.Name, d.Plain, c.Changed, files)
 }
 
 // compareFiles serves deploy.CompareFiles.
@@ -149,10 +120,7 @@ func (s *server) compareFiles(
 
 	var nodes []transfer.Comparison
 	var err error
-	if current == "" {
-		err = topology.Understood(s.Cluster.Nodes(), workload.DeliveryFormat, "file deliveries")
-	}
-	needsExec := err == nil && (mounted || len(s.holders(r.App, own)) > 0)
+	needsExec := mounted || len(s.holders(r.App, own)) > 0
 	if needsExec && auth.Authorize(p, auth.ContainersExec, auth.OfApp(r.App)) != nil {
 		err = &api.Error{
 			Kind:    api.KindDenied,
@@ -164,7 +132,7 @@ func (s *server) compareFiles(
 	}
 	if err == nil {
 		err = s.onHolders(r, current, func(n topology.Node, path string, d transfer.Delivery, body io.Reader) error {
-			c, err := s.compareOn(ctx, n, path, d, body)
+			c, err := transfer.On(s.Host, n.ID).Compare(ctx, path, d, body)
 			if c.Exists {
 				nodes = append(nodes, c)
 			}

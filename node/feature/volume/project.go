@@ -67,9 +67,6 @@ func (s *server) fill(ctx context.Context, p auth.Principal, r FillRequest) erro
 	if err != nil {
 		return err
 	}
-	if err := topology.Understood([]topology.Node{n}, 3, "project files"); err != nil {
-		return err
-	}
 	path := workload.OwnPath(r.App, r.Name)
 	d := workload.Data{Key: r.App + ":" + path, App: r.App, Name: r.Name, Path: path}
 	lock, err := s.places.Lock(ctx, d.Key)

@@ -236,7 +236,7 @@ func describeTakeover(volume string, t disk.Takeover) string {
 // RemovalWarning describes what protected and anonymous volumes lose with a node. It also returns the names of all
 // protected ones.
 func RemovalWarning(ctx context.Context, c op.Doer, node string) (warning string, protected map[string]bool) {
-	list, _ := List.Call(ctx, c, VolumeQuery{}) // older masters have no protected volumes
+	list, _ := List.Call(ctx, c, VolumeQuery{}) // the caller has just listed them
 	protected = map[string]bool{}
 	var onlyHere, histories, anonymous []string
 	for _, v := range list {

@@ -99,9 +99,6 @@ func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 	if !m.opts.Network {
 		return nil, topology.Invalidf("the cluster network is disabled")
 	}
-	if err := topology.Understood(m.opts.Nodes.Values(), 1, "cluster addresses"); err != nil {
-		return nil, err
-	}
 	if n := len(m.addresses.All()); n >= maxAddresses {
 		return nil, records.Refusef("remove an unused address with `piccolo address rm`",
 			"%w: the limit of %d addresses is reached",
@@ -139,9 +136,6 @@ func (m *Manager) PutAddress(ctx context.Context, a netip.Addr, follows, by stri
 		if app, service, _ := strings.Cut(follows, "/"); !m.opts.HasService(app, service) {
 			return records.Refusef("specify APP/SERVICE of a deployed app; run `piccolo ps` to list them",
 				"%w", topology.Invalidf("service %q not found", topology.Shorten(follows)))
-		}
-		if err := topology.Understood(m.opts.Nodes.Masters(), 2, "an address that follows a service"); err != nil {
-			return err
 		}
 	}
 	have, there := m.addresses.Get(a.String())

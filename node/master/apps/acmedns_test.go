@@ -53,8 +53,6 @@ func (p dnsProvider) certifies(t *testing.T) {
 	config.ACMEDirectory, config.ACMEDNS = server.URL+wfe.DirectoryPath, p.config
 	config.ACMEDNS.Zones, config.ACMEDNS.Secret = "Shop.test.", "dns"
 	runtest.OK(t, config.Validate())
-	c.change(c.self, func(n *topology.Node) { n.Format = 2 })
-	wantError(t, c.Certs.CheckDNS(t.Context(), config), "too old for acme_dns")
 	c.newNodes()
 	wantError(t, c.Certs.CheckDNS(t.Context(), config), "not found")
 	for secret, want := range p.bad {

@@ -2,7 +2,6 @@ package apps
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -183,12 +182,7 @@ func (m *Manager) checkNetworkCapacity(app workload.App) error {
 	}
 	remove := "remove an unused app with `piccolo app rm`, or let this app's services share networks"
 	spread := "put its services on several networks, or add a node"
-	old, outdated := errors.AsType[*topology.OutdatedError](m.overflowUnderstood())
-	if outdated {
-		remove = old.Hint()
-		spread = old.Hint()
-	}
-	mostNetworks, mostContainers := topology.NetworkLimits(!outdated)
+	const mostNetworks, mostContainers = topology.MaxOverflowNetwork, topology.MaxOverflowContainers
 	networks, services := addressing.Keys(all)
 	if n := len(networks); n > mostNetworks {
 		return records.Refusef(remove, "%w: too many app networks (%d): the limit is %d",
@@ -255,12 +249,7 @@ func (m *Manager) checkHostRouting(app workload.App) error {
 				}
 			}
 		}
-		needs := s.Web.Requires() // every node serves the hostname
-		outdated := topology.Understood(m.opts.Nodes.Values(), needs.Format, needs.Key)
-		switch reachable := slices.Contains(reached, addressing.ServiceKey(app.Name, s.Name)); {
-		case outdated != nil && (needs.Format > 1 || !reachable):
-			return outdated
-		case reachable:
+		if slices.Contains(reached, addressing.ServiceKey(app.Name, s.Name)) {
 			continue
 		}
 		hint := "also attach the service to a network without a subnet or driver, or publish a port instead"

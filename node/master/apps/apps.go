@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 
-	"piccolo.io/piccolo/node/master/certs"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
@@ -72,9 +71,6 @@ func (m *Manager) sharedRevisions(name string) []workload.App {
 // PutApp makes app the desired revision and starts the app if it is stopped. An unchanged app creates no new revision,
 // unless its last rollout failed and is retried. If a file's app.Revision is not 0, it must be the desired revision.
 func (m *Manager) PutApp(ctx context.Context, app workload.App, c Change) (workload.App, bool, error) {
-	if err := understandSources(m.opts.Nodes.Masters()...); c.Source != nil && err != nil {
-		return app, false, err
-	}
 	if err := m.pin(store.WithInterceptor(ctx, nil), app, c); err != nil { // the audit entry is written with the app
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
@@ -308,9 +304,6 @@ func (m *Manager) EditApp(
 			return err
 		}
 		r.Name = kept.Name
-		if err := understandStops(m.opts.Nodes.Masters(), *r); err != nil {
-			return err
-		}
 		if !reflect.DeepEqual(kept, *r) {
 			r.Generation = kept.Generation + 1
 			check := m.understood
@@ -333,14 +326,6 @@ func (m *Manager) EditApp(
 		return out, fmt.Errorf("change app %q: %w", topology.Shorten(name), err)
 	}
 	return out, m.apps.Wait(ctx, revision)
-}
-
-// understandStops returns an error if one of the masters would ignore the record's stopped services.
-func understandStops(masters []topology.Node, r workload.AppRecord) error {
-	if len(r.StoppedServices) == 0 {
-		return nil
-	}
-	return topology.Understood(masters, 2, "stopping single services")
 }
 
 // RemoveApp deletes an app, its revisions and the files deployed with it. The nodes stop and remove its containers but
@@ -535,69 +520,23 @@ func (m *Manager) understood(app workload.App) error {
 	return topology.Understood(nodes, needs.Format, needs.Key)
 }
 
-// Adapt reduces an app to what this cluster's nodes can run, and returns notes for the user about the changes and its
-// data. If a node is too old for tmpfs options, they are dropped, as in the first release.
+// Adapt fits an app to this cluster, and returns notes for the user about the changes and its data.
 func (m *Manager) Adapt(app workload.App) (workload.App, []string) {
 	app, notes := m.onNetwork(m.withAdopted(app))
 	notes = append(notes, m.dataNotes(app)...)
 	before, _ := m.currentRevision(app.Name) // zero for a new app
-	notes = slices.Concat(notes, before.LostRestrictions(app), before.LostProtections(app))
-	var old *topology.OutdatedError
-	reduced, options := app.WithoutTmpfsOptions()
-	if len(options) == 0 || !errors.As(m.plannable(app), &old) || m.understood(reduced) != nil {
-		return app, notes
-	}
-	note := fmt.Sprintf("ignoring tmpfs options (%s) because piccolo on %s is too old: upgrade it and deploy again",
-		strings.Join(options, ", "),
-		strings.Join(old.Nodes, ", "))
-	return reduced, append(notes, note)
+	return app, slices.Concat(notes, before.LostRestrictions(app), before.LostProtections(app))
 }
 
-// CheckMasterFormat returns an error if a node is too old to be a master, because it would drop unknown fields of apps,
-// missing data records or nodes.
+// CheckMasterFormat returns an error if a node is too old to be a master, because it would drop unknown fields of apps
+// or nodes.
 func (m *Manager) CheckMasterFormat(n topology.Node) error {
 	// The common case comes first, because the leader asks about every node after each change.
 	if topology.Understood([]topology.Node{n}, topology.Format, "") == nil {
 		return nil
 	}
-	err := topology.Understood([]topology.Node{n}, RekeyFormat, "a cluster with new keys")
-	if err != nil && m.opts.Rekeyed {
-		return err
-	}
 	if err := m.understandPublicPorts(n); err != nil {
 		return err
-	}
-	if err := understandSources(n); err != nil && m.hasSource(func(workload.Source) bool { return true }) {
-		return err
-	}
-	if config, _ := m.opts.Config(); config.ACMEDNS != (topology.ACMEDNS{}) {
-		if err := certs.UnderstandDNS(n); err != nil {
-			return err
-		}
-	}
-	if config, _ := m.opts.Config(); config.Reboot.At != "" {
-		if err := topology.Understood([]topology.Node{n}, 3, "the reboot setting"); err != nil {
-			return err
-		}
-	}
-	if len(m.left.All()) > 0 {
-		if err := topology.Understood([]topology.Node{n}, 1, "app data on removed nodes"); err != nil {
-			return err
-		}
-	}
-	renamed := func(r store.Record[topology.Node]) bool { return len(r.Value.FormerNames) > 0 }
-	if slices.ContainsFunc(m.opts.Nodes.All(), renamed) {
-		if err := topology.Understood([]topology.Node{n}, 1, "former node names"); err != nil {
-			return err
-		}
-	}
-	for _, r := range m.apps.All() {
-		if err := understandStops([]topology.Node{n}, r.Value); err != nil {
-			return err
-		}
-		if err := understandSuccessors(n); err != nil && r.Value.FirstRevision > 0 {
-			return err
-		}
 	}
 	for _, r := range m.revisions.All() {
 		needs := r.Value.Requires()

@@ -100,11 +100,7 @@ func (s *scheduler) planChange(
 			have.Revision = store.AnyRevision
 		}
 	}
-	var opts []store.WriteOption
-	if m.opts.MayCompress != nil && m.opts.MayCompress() {
-		opts = append(opts, store.Compress(split.Table))
-	}
-	c.ops = append(c.ops, m.opts.Plans.OpPut(id, have.Revision, want, opts...))
+	c.ops = append(c.ops, m.opts.Plans.OpPut(id, have.Revision, want, store.Compress(split.Table)))
 	return c, true
 }
 

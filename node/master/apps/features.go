@@ -51,8 +51,7 @@ func (h *Hooks) fences() []store.Op {
 
 func (h *Hooks) admit(app workload.App) error { return firstError(app, h.Admit...) }
 
-// featurePlans returns the features' parts of the plans, by node ID and feature name. It omits nodes of an older
-// format.
+// featurePlans returns the features' parts of the plans, by node ID and feature name.
 func (h *Hooks) featurePlans(
 	boards []placement.Board, instances map[string][]workload.Instance,
 ) (map[string]map[string]json.RawMessage, error) {
@@ -60,9 +59,6 @@ func (h *Hooks) featurePlans(
 	for name, hook := range h.Plans {
 		partFor := hook(instances)
 		for _, b := range boards {
-			if b.Node.Format < workload.FeatureFormat {
-				continue
-			}
 			part, err := json.Marshal(partFor(b.Node.ID))
 			if err != nil {
 				return nil, fmt.Errorf("plan %s for %s: %w", name, b.Node.Name, err)

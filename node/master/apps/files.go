@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -141,45 +140,10 @@ func (m *Manager) PutFile(
 		}
 		return f, true, t.Wait(ctx, revision)
 	}
-	if topology.Understood(m.opts.Nodes.Values(), versionsFormat, "") == nil {
-		if err := m.replaceFile(ctx, kind, f); err != nil {
-			return f, false, fmt.Errorf("store %s %s: %w", kind, name, err)
-		}
-		return f, true, m.rollOutFile(ctx, kind, name, by)
-	}
-	// Older nodes can fetch only the current content, so the services restart without a new revision.
-	ops := []store.Op{t.Collection.OpUpdate(name, have.Revision, f)}
-	for _, r := range m.apps.All() {
-		// After a rollback, the scheduler gives the new content to the older revision. Incrementing Turns would retry
-		// the failed revision.
-		if rollout, _ := m.rollouts.Get(r.Key); rollout.Value.WentBack(r.Value) {
-			continue
-		}
-		a, ok := m.revisions.Get(revisionKey(r.Key, r.Value.Revision))
-		services := a.Value.Readers(kind, name)
-		if !ok || len(services) == 0 {
-			continue
-		}
-		record := r.Value
-		if record.Turns = maps.Clone(record.Turns); record.Turns == nil {
-			record.Turns = map[string]int{}
-		}
-		for _, s := range services {
-			record.Turns[s]++
-		}
-		record.Generation++
-		ops = append(ops, m.apps.Collection.OpUpdate(r.Key, r.Revision, record))
-	}
-	revision, err := m.opts.Store.Commit(ctx, ops...)
-	if err != nil {
+	if err := m.replaceFile(ctx, kind, f); err != nil {
 		return f, false, fmt.Errorf("store %s %s: %w", kind, name, err)
 	}
-	if len(ops) > 1 { // the next read must also see the new Turns
-		if err := m.apps.Wait(ctx, revision); err != nil {
-			return f, true, err
-		}
-	}
-	return f, true, t.Wait(ctx, revision)
+	return f, true, m.rollOutFile(ctx, kind, name, by)
 }
 
 // checkFileQuota rejects a file that would exceed the cluster's limits, not counting the dropped files.

@@ -26,10 +26,6 @@ func (c Change) nextSource(current *workload.Source, deploy bool) (*workload.Sou
 	return current, nil
 }
 
-func understandSources(masters ...topology.Node) error {
-	return topology.Understood(masters, 2, "deploys from Git")
-}
-
 // hasSource reports whether any app has a source that matches.
 func (m *Manager) hasSource(match func(workload.Source) bool) bool {
 	return slices.ContainsFunc(m.apps.Values(), func(r workload.AppRecord) bool {

@@ -3,7 +3,6 @@ package apps
 import (
 	"errors"
 	"slices"
-	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/workload"
@@ -51,60 +50,5 @@ func TestAppThatOlderNodesCannotRunIsRefused(t *testing.T) {
 		if err := deploy(); err != nil { // starts it
 			t.Errorf("after the upgrade of %s: %v", name, err)
 		}
-	}
-}
-
-// A node that knows neither removed nodes' data nor former names is no master
-// as long as there are any.
-func TestOlderNodeCannotBeMasterOfNewerData(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	board := c.ready("board")
-	is := func(when string, refused bool) {
-		t.Helper()
-		if err := c.CheckMasterFormat(topology.Node{Name: "old"}); errors.Is(err, topology.ErrOutdated) != refused {
-			t.Errorf("%s, an older node as a master: %v", when, err)
-		}
-		if err := c.CheckMasterFormat(topology.Node{Name: "new", Format: topology.Format}); err != nil {
-			t.Errorf("%s, a node of today as a master: %v", when, err)
-		}
-	}
-	is("with nothing special", false)
-	c.change(board.ID, func(n *topology.Node) { n.FormerNames = []string{"plank"} })
-	is("with a former name", true)
-	c.change(board.ID, func(n *topology.Node) { n.FormerNames = nil })
-	is("without it", false)
-	left := workload.LeftData{Node: "n-shed", Name: "shed", Volumes: map[string]workload.LeftVolume{"piccolo-shop-data": {}}}
-	putRow(t, c.left, left.Node, left)
-	is("with data on a removed node", true)
-}
-
-// The first release left these options out, and so does a
-// cluster that has such a node yet. They are back with the next deployment.
-func TestTmpfsOptionsAreDroppedForOlderNodes(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t)
-	board := c.ready("board")
-	app := shop("a:1")
-	app.Services[0].Spec.Mounts = []workload.Mount{{Type: workload.MountTmpfs, Target: "/tmp", Options: []string{"noexec"}}}
-	for _, old := range []string{c.self, board.ID} {
-		for _, id := range []string{c.self, board.ID} {
-			c.change(id, func(n *topology.Node) { n.Format = topology.Format })
-		}
-		if got, notes := c.Adapt(app); len(notes) > 0 || len(got.Services[0].Spec.Mounts[0].Options) != 1 {
-			t.Errorf("without older nodes: %+v, %q", got.Services[0].Spec.Mounts, notes)
-		}
-		c.change(old, func(n *topology.Node) { n.Format = 0 })
-		got, notes := c.Adapt(app)
-		if len(notes) != 1 || !strings.HasPrefix(notes[0], "ignoring tmpfs options (noexec)") {
-			t.Errorf("the notes are %q", notes)
-		}
-		if _, _, err := c.PutApp(t.Context(), got, Change{By: "admin", Reason: "deploy"}); err != nil {
-			t.Error(err)
-		}
-	}
-	app.Services[0].Spec.NetworkMode = "service:vpn"
-	if got, notes := c.Adapt(app); len(notes) > 0 || len(got.Services[0].Spec.Mounts[0].Options) != 1 {
-		t.Errorf("what is refused anyhow is changed: %+v, %q", got.Services[0].Spec.Mounts, notes)
 	}
 }

@@ -68,7 +68,7 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 		s.Node = n.ID
 		s.NodeName = n.Name
 		known[s.ID] = true
-		s.SetWhy(s.Why()) // an older node reports no code
+		s.SetWhy(s.Why()) // a stored report of format 2 has no code
 		// A command can see the effect of a stop on the app before the node reports it.
 		toStop := slices.ContainsFunc(plan.Instances, func(i workload.Instance) bool {
 			return i.ID == s.ID && i.Stopped && !i.Finish

@@ -19,18 +19,16 @@ import (
 )
 
 // OpsLeave returns operations that record the app data on a node being removed, so that the apps do not start elsewhere
-// without it. It fails if a remaining master is too old to honor the record.
-func (m *Manager) OpsLeave(n topology.Node) ([]store.Op, error) {
+// without it.
+func (m *Manager) OpsLeave(n topology.Node) []store.Op {
 	now := m.opts.Now()
 	nodes := m.opts.Nodes.All()
 	revisions := newestFirst(m.revisions.All())
 	left := leaves(n, now, nodes, revisions, values(m.opts.Reports.All()), values(m.opts.Plans.All()))
 	if left.Empty() {
-		return nil, nil
+		return nil
 	}
-	masters := slices.DeleteFunc(m.opts.Nodes.Masters(), func(o topology.Node) bool { return o.ID == n.ID })
-	ops := []store.Op{m.left.Collection.OpCreate(n.ID, left)}
-	return ops, topology.Understood(masters, 1, "removing a node that has app data")
+	return []store.Op{m.left.Collection.OpCreate(n.ID, left)}
 }
 
 // OpsLeaveRestored is like OpsLeave for a node that is replaced during a restore, before any master runs on the store.

@@ -15,8 +15,7 @@ import (
 )
 
 // A service whose node is removed with its volume waits, names that node,
-// and starts elsewhere only after the user confirms. This requires masters that support
-// the wait.
+// and starts elsewhere only after the user confirms.
 func TestServiceWaitsForTheVolumeOfARemovedNode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -37,12 +36,7 @@ func TestServiceWaitsForTheVolumeOfARemovedNode(t *testing.T) {
 	runtest.Eventually(t, "it is planned", is("shed: "))
 	c.ready("barn")
 
-	if _, err := c.OpsLeave(shed); err == nil || !strings.Contains(err.Error(), "piccolo on main is too old") {
-		t.Errorf("with an older master: %v", err)
-	}
-	c.change(c.self, func(n *topology.Node) { n.Format = topology.Format })
-	ops, err := c.OpsLeave(shed)
-	runtest.OK(t, err)
+	ops := c.OpsLeave(shed)
 	ops = append(ops, c.opts.Nodes.Collection.OpDelete(shed.ID, store.AnyRevision), c.opts.Plans.Collection.OpDelete(shed.ID, store.AnyRevision))
 	if _, err := c.opts.Store.Commit(t.Context(), ops...); err != nil {
 		t.Fatal(err)
@@ -59,7 +53,6 @@ func TestServiceWaitsForTheVolumeOfARemovedNode(t *testing.T) {
 func TestVolumeWithAHomeOnAMemberIsNotMissing(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, false)
-	c.change(c.self, func(n *topology.Node) { n.Format = topology.Format })
 	shed, barn := c.ready("shed"), c.ready("barn")
 	homes := map[string]workload.Home{
 		"piccolo-shop-moved":   {Node: barn.ID},
@@ -74,8 +67,7 @@ func TestVolumeWithAHomeOnAMemberIsNotMissing(t *testing.T) {
 		putRow(t, c.opts.Reports, n.ID, workload.Report{Node: n.ID, Complete: true, Volumes: volumes})
 	}
 
-	ops, err := c.OpsLeave(shed)
-	runtest.OK(t, err)
+	ops := c.OpsLeave(shed)
 	removed, err := c.opts.Store.Commit(t.Context(), ops...)
 	runtest.OK(t, err)
 	runtest.OK(t, c.left.Wait(t.Context(), removed))
@@ -99,7 +91,6 @@ func TestVolumeWithAHomeOnAMemberIsNotMissing(t *testing.T) {
 func TestNewVolumeDoesNotReplaceARemovedNodes(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
-	c.change(c.self, func(n *topology.Node) { n.Format = topology.Format })
 	shed, barn := c.ready("shed"), c.ready("barn")
 	app := shop("a:1")
 	app.Services[0].Replicas = 2
@@ -114,8 +105,7 @@ func TestNewVolumeDoesNotReplaceARemovedNodes(t *testing.T) {
 		}
 		return ""
 	})
-	ops, err := c.OpsLeave(shed)
-	runtest.OK(t, err)
+	ops := c.OpsLeave(shed)
 	ops = append(ops, c.opts.Nodes.Collection.OpDelete(shed.ID, store.AnyRevision), c.opts.Plans.Collection.OpDelete(shed.ID, store.AnyRevision))
 	removed, err := c.opts.Store.Commit(t.Context(), ops...)
 	runtest.OK(t, err)
@@ -133,7 +123,6 @@ func TestNewVolumeDoesNotReplaceARemovedNodes(t *testing.T) {
 func TestFilesLeftOnARemovedNodeAreReported(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
-	c.change(c.self, func(n *topology.Node) { n.Format = topology.Format })
 	shed := c.ready("shed")
 	app := shop("a:1")
 	app.Services[0].Spec.Mounts = []workload.Mount{{Type: workload.MountBind, Source: "/srv/db", Target: "/data"}}
@@ -147,9 +136,7 @@ func TestFilesLeftOnARemovedNodeAreReported(t *testing.T) {
 	report := workload.Report{Node: shed.ID, Complete: true, Instances: []workload.InstanceStatus{{ID: i.ID, App: i.App, Service: i.Service, Slot: i.Slot, State: workload.StateRunning}}}
 	putRow(c.t, c.opts.Reports, shed.ID, report)
 	barn := c.ready("barn")
-	c.change(barn.ID, func(n *topology.Node) { n.Format = topology.Format })
-	ops, err := c.OpsLeave(shed)
-	runtest.OK(t, err)
+	ops := c.OpsLeave(shed)
 	if _, err := c.opts.Store.Commit(t.Context(), ops...); err != nil { // the news of the node come later
 		t.Fatal(err)
 	}

@@ -63,8 +63,6 @@ type Options struct {
 	Reports  *mirror.Table[workload.Report]
 	Leases   mirror.Any
 	Sessions Sessions
-	// MayCompress reports whether every master reads compressed plans. It may be nil.
-	MayCompress func() bool
 	// Contested reports whether a node keeps a plan that the masters have lost.
 	Contested func(node string) bool
 	// Rekeyed is set if the cluster's keys were ever replaced. OldKeys then reports whether a node has yet to get them.
@@ -322,8 +320,7 @@ func (m *Manager) named(move placement.Move) placement.Move {
 	return move
 }
 
-// rolloutChanged logs a rollout's progress as events on every master. Masters of format 2 filter them by the prefixes
-// "app NAME:" and "app NAME said:".
+// rolloutChanged logs a rollout's progress as events on every master.
 func (m *Manager) rolloutChanged(_ string, _, new *workload.Rollout) {
 	m.workChanged()
 	if new == nil || !mirror.Closed(m.opts.Ready) {

@@ -56,7 +56,7 @@ func (m *Manager) NetworkRange() *workload.ClusterNetwork {
 // planner to allocate one. may is false if the node cannot have an address.
 func (m *Manager) TunnelIP(node string) (ip string, may bool) {
 	report, _ := m.opts.Reports.Get(node)
-	if !m.opts.Network || len(report.Value.TunnelKey) == 0 || topology.Understood(m.opts.Nodes.Values(), 1, "") != nil {
+	if !m.opts.Network || len(report.Value.TunnelKey) == 0 {
 		return "", false
 	}
 	have, _ := m.numbers.Get(numbersKey)
@@ -113,7 +113,6 @@ func (o *leaderTerm) network(
 		slots[n.ID] = report.Value.Slot
 	}
 	record := have.Value
-	record.Overflow = m.overflowUnderstood() == nil
 	var err error
 	if record.Range, err = m.networkRange(); err != nil {
 		return nil, fmt.Errorf("choose cluster network range: %w", err)
@@ -166,25 +165,6 @@ func (m *Manager) understandPublicPorts(master topology.Node) error {
 	return nil
 }
 
-// overflowUnderstood returns an error naming the nodes that are too old for addresses beyond the network's range.
-func (m *Manager) overflowUnderstood() error {
-	return topology.Understood(m.opts.Nodes.Values(), topology.OverflowFormat, "a larger network")
-}
-
-// MayJoinNetwork rejects a node that is too old to compute the addresses of running containers correctly.
-func (m *Manager) MayJoinNetwork(n topology.Node) error {
-	for _, plan := range m.opts.Plans.All() {
-		for _, i := range plan.Value.Instances {
-			overflows := func(number int) bool { return topology.Overflows(number, i.Host) }
-			if slices.ContainsFunc(i.ClusterNetworks(), overflows) {
-				return topology.Understood([]topology.Node{n}, topology.OverflowFormat,
-					"the size of this cluster's network")
-			}
-		}
-	}
-	return nil
-}
-
 // networkNodes returns the nodes that take part in the cluster network.
 func (m *Manager) networkNodes(have addressing.Record) []addressing.Node {
 	var out []addressing.Node
@@ -214,7 +194,7 @@ func (o *leaderTerm) keepNumbers(ctx context.Context, revision int64, next addre
 	return nil
 }
 
-// onNetwork makes an app's networks span all nodes if every node supports that, and returns notes for the user.
+// onNetwork makes an app's networks span all nodes, and returns notes for the user.
 // Networks with custom settings and manually created networks stay local to each node.
 func (m *Manager) onNetwork(app workload.App) (workload.App, []string) {
 	app = app.Clone()
@@ -223,7 +203,7 @@ func (m *Manager) onNetwork(app workload.App) (workload.App, []string) {
 	running, err := m.currentRevision(app.Name)
 	local := app.StaysLocal && err == nil && !running.OnCluster()
 	app.StaysLocal = false
-	if m.opts.Network && !local && topology.Understood(m.opts.Nodes.Values(), 1, "") == nil {
+	if m.opts.Network && !local {
 		for name := range app.Networks {
 			notes = append(notes, m.joinOwner(app, name)...)
 			var note string
@@ -266,9 +246,6 @@ func (m *Manager) joinOwner(app workload.App, key string) (notes []string) {
 		case n.Name == "" && !owned:
 			notes = append(notes, fmt.Sprintf("network %s: redeploy app %s so that it can reach this app", name, r.Key))
 		case n.Name != "" && owned:
-			if err := topology.Understood(m.opts.Nodes.Values(), 2, "joining the network of app "+r.Key); err != nil {
-				return []string{fmt.Sprintf("network %s is not shared: %v; upgrade it and deploy again", name, err)}
-			}
 			app.Networks[key] = workload.Network{Name: name, External: true, OfApp: true}
 			return nil
 		}

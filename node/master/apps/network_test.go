@@ -54,24 +54,16 @@ func (c *cluster) isOnCluster(app string, want bool) {
 }
 
 // What was deployed before comes to the cluster's network with its next
-// deploy, once all nodes know it, and with nothing else.
+// deploy, and with nothing else.
 func TestOldAppJoinsTheNetworkOnItsNextDeploy(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
-	board := c.ready("board")
+	c.ready("board")
 	deploy := func() {
 		t.Helper()
 		runtest.OK(t, c.deploy(named("shop", []workload.PublishedPort{{HostPort: 80, ContainerPort: 80, Protocol: "tcp", OwnNode: true}})))
 	}
-	deploy() // the nodes are of format 0
-	c.isOnCluster("shop", false)
-	if _, app, _ := c.App("shop"); app.Services[0].Spec.Ports[0].OwnNode {
-		t.Error("an older node received a setting that is already its default")
-	}
-	for _, id := range []string{c.self, board.ID} {
-		c.isOnCluster("shop", false)
-		c.change(id, func(n *topology.Node) { n.Format = topology.Format })
-	}
+	c.mustPutApp(named("shop", nil)) // as format 0 stored it
 	runtest.OK(t, c.scale("shop", 2))
 	c.isOnCluster("shop", false)
 	deploy()
@@ -217,8 +209,7 @@ func TestAppJoinsTheNetworkOfAnotherApp(t *testing.T) {
 	}
 }
 
-// TestFullNetworkRefusesApps: what has no place on the cluster's network is refused. It grows when all nodes are
-// upgraded.
+// TestFullNetworkRefusesApps: what has no place on the cluster's network is refused.
 func TestFullNetworkRefusesApps(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
@@ -239,31 +230,11 @@ func TestFullNetworkRefusesApps(t *testing.T) {
 			t.Errorf("error = %v, want %q with the hint %q", err, want, advice)
 		}
 	}
-	c.change("n-board", func(n *topology.Node) { n.Format = 1 })
-	refused(many, "59 containers", "upgrade piccolo on board")
-	refused(wide, "app networks (65)", "upgrade piccolo on board")
-	c.change("n-board", func(n *topology.Node) { n.Format = topology.Format })
 	if err := errors.Join(c.deploy(wide), c.deploy(many)); err != nil {
 		t.Error(err)
 	}
 	many.Services[0].Replicas = 2*topology.MaxOverflowContainers + 1
 	refused(many, "507 containers", "add a node")
-}
-
-// TestOldNodeJoinsLargeNetwork: a node of format 1 would take an overflow address for another one.
-func TestOldNodeJoinsLargeNetwork(t *testing.T) {
-	t.Parallel()
-	c := networked(t)
-	app := named("shop", nil)
-	app.Services[0].Spec.Networks[0].Cluster = true
-	for _, host := range []int{topology.LastHost, topology.LastHost + 1} {
-		i := app.Instance(app.Services[0])
-		i.Host, i.Networks["default"] = host, workload.Network{Number: 1}
-		putRow(c.t, c.opts.Plans, "n-other", workload.Plan{Node: "n-other", Instances: []workload.Instance{i}})
-		if old, current := c.MayJoinNetwork(topology.Node{Format: 1}), c.MayJoinNetwork(topology.Node{Format: topology.Format}); (old != nil) != (host > topology.LastHost) || current != nil {
-			t.Errorf("container number %d: format 1: %v; today's: %v", host, old, current)
-		}
-	}
 }
 
 // The range is the one that was asked for, or is free on the masters' boards.
@@ -292,14 +263,11 @@ func TestNetworkRangeIsTheRequestedOrAFreeOne(t *testing.T) {
 	})
 }
 
-func TestPutAddressChecksTheMastersAndTheService(t *testing.T) {
+func TestPutAddressChecksTheService(t *testing.T) {
 	t.Parallel()
 	c, a := networked(t), netip.MustParseAddr("10.0.0.50")
 	if err := c.deploy(named("shop", nil)); err != nil {
 		t.Fatal(err)
-	}
-	if err := c.Addresses.PutAddress(t.Context(), a, "shop/a", "anna"); !errors.Is(err, topology.ErrOutdated) {
-		t.Errorf("with an older master: %v, want ErrOutdated", err)
 	}
 	c.newNodes()
 	if err := c.Addresses.PutAddress(t.Context(), a, "shop/b", "anna"); !errors.Is(err, topology.ErrInvalid) || len(c.Addresses.Addresses()) > 0 {

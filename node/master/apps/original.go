@@ -6,7 +6,6 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
-	"piccolo.io/piccolo/topology"
 )
 
 // Original returns the Compose file of an app's last deploy, or "" if that deploy included none.
@@ -21,9 +20,8 @@ func (m *Manager) Original(ctx context.Context, app string) (string, error) {
 // keepOriginal stores an app's Compose file, or deletes it if text is empty. It is not part of a revision, so that a
 // new comment deploys nothing. A failure is only logged, because readers align the file with the revision.
 func (m *Manager) keepOriginal(ctx context.Context, app, text string, c Change) {
-	if len(text) > workload.MaxOriginal ||
-		topology.Understood(m.opts.Nodes.Masters(), workload.OriginalFormat, "") != nil {
-		text = "" // an older master would not delete it with the app
+	if len(text) > workload.MaxOriginal {
+		text = ""
 	}
 	ctx = store.WithInterceptor(ctx, nil) // the audit entry is written with the app
 	have, err := m.Original(ctx, app)

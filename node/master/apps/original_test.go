@@ -6,7 +6,6 @@ import (
 
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/topology"
 )
 
 func TestComposeFileIsKeptOutsideTheRevisions(t *testing.T) {
@@ -19,10 +18,8 @@ func TestComposeFileIsKeptOutsideTheRevisions(t *testing.T) {
 		}
 	}
 	for _, step := range []struct {
-		format     int
 		sent, kept string
-	}{{2, "# a", ""}, {3, "# a", "# a"}, {3, strings.Repeat("#", workload.MaxOriginal+1), ""}, {3, "# b", "# b"}, {3, "# c", "# c"}} {
-		c.change(c.self, func(n *topology.Node) { n.Format = step.format })
+	}{{"# a", "# a"}, {strings.Repeat("#", workload.MaxOriginal+1), ""}, {"# b", "# b"}, {"# c", "# c"}} {
 		c.mustPutApp(workload.App{Name: "shop", Original: step.sent})
 		want(step.kept)
 	}

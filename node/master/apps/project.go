@@ -11,7 +11,6 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/store"
-	"piccolo.io/piccolo/topology"
 )
 
 // A revision names its project in App.ProjectID, so a rollback or a scale keeps it. A project is created and deleted in
@@ -38,8 +37,8 @@ func (m *Manager) Project(ctx context.Context, revision workload.App) (*keptproj
 // revision has the same. recordRevision is the store revision of the app's record.
 func (m *Manager) storeProject(ctx context.Context, app *workload.App, c Change, recordRevision int64,
 ) ([]store.Op, error) {
-	if c.project == nil || topology.Understood(m.opts.Nodes.Masters(), keptproject.ProjectFormat, "") != nil {
-		return nil, nil // an older master would not delete it with the app
+	if c.project == nil {
+		return nil, nil
 	}
 	if err := c.project.Validate(); err != nil {
 		return nil, err

@@ -7,7 +7,6 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/keptproject"
-	"piccolo.io/piccolo/topology"
 )
 
 func TestProjectsLastAsLongAsTheirRevisions(t *testing.T) {
@@ -27,11 +26,6 @@ func TestProjectsLastAsLongAsTheirRevisions(t *testing.T) {
 			t.Errorf("%s: got %d projects (%v), want %d", when, len(got), err, want)
 		}
 	}
-	c.change(c.self, func(n *topology.Node) { n.Format = keptproject.ProjectFormat - 1 })
-	deploy(0, "# a")
-	wantStored("with an older master", 0)
-
-	c.change(c.self, func(n *topology.Node) { n.Format = keptproject.ProjectFormat })
 	deploy(0, "# a")
 	deploy(0, "# b")
 	wantStored("after a new comment", 1)

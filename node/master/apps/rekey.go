@@ -13,9 +13,6 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// RekeyFormat is the format that introduced replacing a cluster's keys.
-const RekeyFormat = 3
-
 // Rekey deletes the host certificates from a store that no master runs on, so that they are issued again, and returns
 // the names of the secrets. It fails while a service uses a protected volume, because nodes with different CAs cannot
 // mirror it.

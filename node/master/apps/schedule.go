@@ -261,29 +261,26 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	}
 	again := loop.Earlier(decided.Again, renew)
 	var changes []planChange
-	tables := map[tableKey]digest{}
+	tables := map[topology.PortList]digest{}
 	for _, b := range situation.Boards {
 		again = loop.Earlier(again, s.untilRelease(m, b))
 		want := workload.PlanFor(config, b.Node)
 		want.Instances = decided.Plans[b.Node.ID]
-		want.Network = network.Of(b.Node.ID).Offering(b.Node.Ports).ForFormat(b.Node.Format)
+		want.Network = network.Of(b.Node.ID).Offering(b.Node.Ports)
 		if want.Network != nil {
 			want.Network.Public = workload.PublicAccessOf(b.Node)
 		}
 		if m.opts.Upgrade != nil {
 			want.Upgrade = m.opts.Upgrade(b.Node)
 		}
-		if b.Node.Format >= workload.FeatureFormat {
-			want.Standby = decided.Standby[b.Node.ID]
-			want.Features = features[b.Node.ID]
-		}
-		key := tableKey{b.Node.Ports, b.Node.Format}
-		table, known := tables[key]
+		want.Standby = decided.Standby[b.Node.ID]
+		want.Features = features[b.Node.ID]
+		table, known := tables[b.Node.Ports]
 		if want.Network == nil {
 			table = tableDigest(nil)
 		} else if !known {
 			table = tableDigest(want.Network)
-			tables[key] = table
+			tables[b.Node.Ports] = table
 		}
 		if change, differs := s.planChange(ctx, m, b, want, table); differs {
 			changes = append(changes, change)
@@ -405,10 +402,4 @@ func sameJSON(a, b any) bool {
 	left, err := json.Marshal(a)
 	right, err2 := json.Marshal(b)
 	return err == nil && err2 == nil && bytes.Equal(left, right)
-}
-
-// tableKey is equal for nodes that get the same table of services.
-type tableKey struct {
-	ports  topology.PortList
-	format int
 }

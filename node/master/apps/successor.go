@@ -1,15 +1,10 @@
 package apps
 
-import "piccolo.io/piccolo/topology"
-
 // firstRevision returns the Revision and FirstRevision for the record of a new app. Its revisions follow those that a
 // removed app of the same name has left in a rollout, a plan or a report, so that none of these applies to the new app.
 func (m *Manager) firstRevision(name string) (revision, first int) {
 	rollout, _ := m.rollouts.Get(name)
 	last := max(rollout.Value.Revision, rollout.Value.Good)
-	if understandSuccessors(m.opts.Nodes.Masters()...) != nil {
-		return last + 1, 0
-	}
 	for _, n := range m.opts.Nodes.All() {
 		plan, _ := m.opts.Plans.Get(n.Key)
 		for _, i := range plan.Value.Instances {
@@ -29,10 +24,4 @@ func (m *Manager) firstRevision(name string) (revision, first int) {
 		return 1, 0
 	}
 	return last + 1, last + 1
-}
-
-// understandSuccessors returns an error if one of the masters would ignore AppRecord.FirstRevision, and so replace the
-// app's containers.
-func understandSuccessors(masters ...topology.Node) error {
-	return topology.Understood(masters, 4, "an app that has replaced a removed one")
 }

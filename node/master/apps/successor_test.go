@@ -1,31 +1,25 @@
 package apps
 
 import (
-	"errors"
 	"testing"
 
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/topology"
 )
 
 func TestNewAppDoesNotAdoptARemovedOne(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		planned, reported, contested, oldMaster, adopts bool
+		planned, reported, contested, adopts bool
 	}{
 		"still planned":   {planned: true},
 		"still reported":  {reported: true},
 		"nothing left":    {adopts: true},
 		"after a restore": {reported: true, contested: true, adopts: true},
-		"an older master": {reported: true, oldMaster: true, adopts: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := startCluster(t, false, func(o *Options) { o.Contested = func(string) bool { return test.contested } })
-			if !test.oldMaster {
-				c.change(c.self, func(n *topology.Node) { n.Format = topology.Format })
-			}
 			n := c.ready("a")
 			planned := func() []workload.Instance {
 				s, err := c.situation(nil)
@@ -47,18 +41,12 @@ func TestNewAppDoesNotAdoptARemovedOne(t *testing.T) {
 			if len(now) != 1 || (now[0].ID == old.ID) != test.adopts || (now[0].FirstRevision > old.Revision) == test.adopts {
 				t.Fatalf("got %+v after %s", now, old.ID)
 			}
-			if err := c.CheckMasterFormat(topology.Node{Name: "old", Format: 3}); errors.As(err, new(*topology.OutdatedError)) == test.adopts {
-				t.Errorf("promotion of an older node: got %v", err)
-			}
 
 			putRow(t, c.opts.Plans, n.ID, workload.Plan{Node: n.ID, Instances: now})
 			next := shop("a:1")
 			next.Timezone = "UTC"
 			if tried, _, err := c.TryApp(shop("a:1"), nil); err != nil || len(tried.Moves) > 0 {
 				t.Errorf("a dry run gives %+v, %v", tried.Moves, err)
-			}
-			if test.oldMaster {
-				return // it does not know time zones
 			}
 			c.mustPutApp(next)
 			if later := planned(); len(later) != 1 || later[0].ID != now[0].ID {

@@ -18,9 +18,6 @@ import (
 // This file makes the replacement of a secret or config an update that can be rolled back. Existing revisions are
 // pinned to the old version in App.FileVersions, and each app gets a revision that follows the current one.
 
-// versionsFormat is the first format whose nodes can fetch a replaced version.
-const versionsFormat = 3
-
 // replacedKey returns the key of a version in Manager.replaced. ref is from workload.FileRef.
 func replacedKey(ref, version string) string {
 	return strings.Replace(ref, " ", "/", 1) + "/" + version

@@ -25,9 +25,6 @@ func at(app workload.App, host string) workload.App {
 func TestHostBelongsToOneApp(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
-	if err := c.deploy(at(named("shop", nil), "shop.example.org")); !errors.Is(err, topology.ErrOutdated) {
-		t.Errorf("with older nodes: %v, want ErrOutdated", err)
-	}
 	c.newNodes()
 	runtest.OK(t, errors.Join(c.deploy(at(named("shop", tcp(81)), "shop.example.org")), c.deploy(named("other", tcp(82)))))
 	alone := at(named("alone", nil), "alone.example.org")

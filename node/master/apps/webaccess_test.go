@@ -1,7 +1,6 @@
 package apps
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,7 +18,6 @@ func TestRestrictedWebsiteIsValidated(t *testing.T) {
 	putRow(t, c.opts.Reports, "n-board", workload.Report{Node: "n-board", TunnelKey: []byte("key")})
 	app := at(named("shop", nil, nil), "shop.test")
 	app.Services[1].Web = &workload.Web{Host: "shop.test", Path: "/admin", Access: workload.WebAccess{Port: 80, BasicAuth: "users"}}
-	format := func(format int) { c.change("n-board", func(n *topology.Node) { n.Format = format }) }
 	planned := func(want workload.WebAccess) {
 		t.Helper()
 		runtest.Until(t, fmt.Sprint("the plan has ", want), func() bool {
@@ -31,11 +29,6 @@ func TestRestrictedWebsiteIsValidated(t *testing.T) {
 	runtest.OK(t, c.putSecret("users", "hunter2"))
 	wantError(t, c.deploy(app), "line 1 is not USER:PASSWORD")
 	runtest.OK(t, c.putSecret("users", "ann:one"))
-	format(2)
-	if err := c.deploy(app); !errors.Is(err, topology.ErrOutdated) {
-		t.Errorf("with an older node: %v, want ErrOutdated", err)
-	}
-	format(3)
 	runtest.OK(t, c.deploy(app))
 	for content, want := range map[string]string{
 		"# nobody": "no user", "ann:": "line 1", "ann:a\nann:b": "line 2 repeats", "ann:$apr1$salt$hash": "bcrypt", "ann:{SHA}hash": "bcrypt",
@@ -52,14 +45,10 @@ func TestRestrictedWebsiteIsValidated(t *testing.T) {
 	if f, err := c.FileFor(t.Context(), "", "n-board", workload.KindSecret, "users"); string(f.Content) != "ann:two" || len(c.Revisions("shop")) != 1 {
 		t.Errorf("got %q, %v and %d revisions", f.Content, err, len(c.Revisions("shop")))
 	}
-	format(2)
-	planned(workload.WebAccess{})
-	format(3)
-	planned(access)
 
 	app.Services[1].Web.Port = 80
 	wantError(t, app.Validate(), "instead of port")
-	app.Services[1].Web.Port, app.Services[1].Web.Access = 0, workload.WebAccess{} // as an older client or master reads it
+	app.Services[1].Web.Port, app.Services[1].Web.Access = 0, workload.WebAccess{} // as a client that lacks the field sends it
 	wantError(t, app.Validate(), "invalid port 0")
 }
 

@@ -7,16 +7,11 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// UnderstandDNS returns an error if a master is too old for acme_dns.
-func UnderstandDNS(masters ...topology.Node) error {
-	return topology.Understood(masters, 3, "acme_dns")
-}
-
 func (m *Manager) acmeDNS(config topology.ACMEDNS, secret []byte) acme.DNS {
 	return acme.DNS{Config: config, Secret: secret, Client: m.opts.ACMEClient, NameServer: m.opts.NameServer}
 }
 
-// CheckDNS rejects a change of acme_dns that a master does not support or that the DNS provider refuses.
+// CheckDNS rejects a change of acme_dns that the DNS provider refuses.
 func (m *Manager) CheckDNS(ctx context.Context, next topology.Config) error {
 	d := next.ACMEDNS
 	if now, _ := m.opts.Config(); d == now.ACMEDNS || d == (topology.ACMEDNS{}) {
@@ -24,9 +19,6 @@ func (m *Manager) CheckDNS(ctx context.Context, next topology.Config) error {
 	}
 	if next.ACMEDirectory == "" {
 		return topology.Invalidf("acme_dns requires acme_directory")
-	}
-	if err := UnderstandDNS(m.opts.Nodes.Masters()...); err != nil {
-		return err
 	}
 	if err := m.opts.Fresh(ctx); err != nil {
 		return err

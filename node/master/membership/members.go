@@ -129,21 +129,15 @@ func (o *leaderTerm) reconcile(ctx context.Context) (again time.Duration, err er
 	return again, held
 }
 
-// updateSeats syncs each node record with the node's store membership and the format that its binary supports.
+// updateSeats syncs each node record with the node's store membership.
 func (o *leaderTerm) updateSeats(ctx context.Context, peers []store.Peer) error {
 	for _, r := range o.m.opts.Nodes.All() {
 		seat := seatOf(r.Value, peers)
-		// An older master on the node itself wrote the record.
-		older := r.Value.FormatOf != "" && r.Value.FormatOf != r.Value.Version
-		if seat == r.Value.Seat && !older {
+		if seat == r.Value.Seat {
 			continue
 		}
 		_, err := o.m.opts.Cluster.ChangeNode(ctx, r.Key, func(n *topology.Node) error {
 			n.Seat = seat
-			if older {
-				n.Format = 0
-				n.FormatOf = n.Version
-			}
 			return nil
 		}, store.WithTerm(o.term))
 		if err != nil && !errors.Is(err, store.ErrNotFound) {

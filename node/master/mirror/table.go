@@ -68,11 +68,10 @@ func New[T any](
 			for i := range b.Puts {
 				r := &b.Puts[i]
 				puts[i] = row{
-					Key:        r.Key,
-					Value:      copyOf[T](&r.Value),
-					Revision:   r.Revision,
-					Lease:      r.Lease,
-					Compressed: r.Compressed,
+					Key:      r.Key,
+					Value:    copyOf[T](&r.Value),
+					Revision: r.Revision,
+					Lease:    r.Lease,
 				}
 			}
 			if at.awaitReferred(ctx, puts) != nil {
@@ -204,11 +203,10 @@ func (t *Table[T]) Get(key string) (store.Record[T], bool) {
 		return store.Record[T]{}, false
 	}
 	return store.Record[T]{
-		Key:        r.Key,
-		Value:      *r.Value.(*T),
-		Revision:   r.Revision,
-		Lease:      r.Lease,
-		Compressed: r.Compressed,
+		Key:      r.Key,
+		Value:    *r.Value.(*T),
+		Revision: r.Revision,
+		Lease:    r.Lease,
 	}, true
 }
 
@@ -268,11 +266,10 @@ func (t *Table[T]) All() []store.Record[T] {
 	out := make([]store.Record[T], len(rows))
 	for i, r := range rows {
 		out[i] = store.Record[T]{
-			Key:        r.Key,
-			Value:      *r.Value.(*T),
-			Revision:   r.Revision,
-			Lease:      r.Lease,
-			Compressed: r.Compressed,
+			Key:      r.Key,
+			Value:    *r.Value.(*T),
+			Revision: r.Revision,
+			Lease:    r.Lease,
 		}
 	}
 	return out

@@ -48,7 +48,8 @@ type Kind struct {
 	Prefix, Tag string
 	// Noun names one record in error messages, and List is the command that lists the records.
 	Noun, List string
-	// Format is the format that introduced the kind. No record is created while a master has an older one.
+	// Format is the format that introduced the kind, if that is later than topology.OldestFormat. No record is created
+	// while a master has an older one.
 	Format int
 	// Limit is the maximum number of records. It may be 0, for no limit, only if each record is deleted with something
 	// else that is limited. Full is the hint for a reached limit, and defaults to List.

@@ -81,7 +81,7 @@ func (p *Paths) silent(to topology.Node, l api.NetworkLink, peer bool) string {
 	case to.Lost():
 		return "the node is lost"
 	case !peer:
-		return "the node has no key yet: run `piccolo node ls` to check for an older piccolo version"
+		return "the node has not reported its key yet: run `piccolo status` to check its connection"
 	case slices.Contains(p.opts.Mesh.Links(), gossip.Link{From: p.opts.Self.ID, To: to.ID}):
 		return "both nodes are up but cannot reach each other: check cables, Wi-Fi and firewalls"
 	case l.HandshakeAt == nil || time.Since(*l.HandshakeAt) > tunnel.SessionTime:

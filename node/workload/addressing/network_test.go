@@ -1,7 +1,6 @@
 package addressing_test
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -157,11 +156,10 @@ func TestOverflowExtendsTheRangeWithoutRenumbering(t *testing.T) {
 	for n := range 300 {
 		networks = append(networks, fmt.Sprint("app", n, "/default"))
 	}
-	full, err := addressing.Record{}.Update(nil, networks[:70], nil)
-	if !errors.Is(err, addressing.ErrFull) || len(full.Networks) != topology.MaxAppNetwork {
-		t.Fatalf("%d networks without overflow, %v", len(full.Networks), err)
+	full, err := addressing.Record{}.Update(nil, networks[:topology.MaxAppNetwork], nil)
+	if err != nil {
+		t.Fatalf("networks within the range: %v", err)
 	}
-	full.Overflow = true
 	r, err := full.Update(nil, networks, nil)
 	if numbers := slices.Compact(slices.Sorted(maps.Values(r.Networks))); err != nil || len(numbers) != 300 || numbers[299] != 300 {
 		t.Fatalf("numbers %v, %v", numbers, err)
@@ -177,14 +175,13 @@ func TestOverflowExtendsTheRangeWithoutRenumbering(t *testing.T) {
 	}
 
 	var before []workload.Instance
-	for _, overflow := range []bool{false, true} {
+	for _, containers := range []int{topology.MaxContainers, 100} {
 		var plan []workload.Instance
-		for slot := range 100 {
+		for slot := range containers {
 			plan = append(plan, instance(shop(), "db", slot))
 		}
-		r.Overflow = overflow
-		if without, want := len(r.Number(plan, before)), map[bool]int{false: 71}[overflow]; without != want {
-			t.Errorf("overflow %t: %d of 100 containers have no number, want %d", overflow, without, want)
+		if without := r.Number(plan, before); len(without) > 0 {
+			t.Errorf("%d of %d containers have no number", len(without), containers)
 		}
 		for n, i := range before {
 			if i.Host > 0 && i.Host != plan[n].Host {

@@ -25,8 +25,6 @@ type Record struct {
 	// Networks is keyed by networkKey, and Services by APP/SERVICE.
 	Networks map[string]int `json:"networks,omitempty"`
 	Services map[string]int `json:"services,omitempty"`
-	// Overflow allows allocating from topology.OverflowRange once Range is exhausted.
-	Overflow bool `json:"-"`
 }
 
 // Known returns r with the slots that nodes report but r lacks, unless they are already assigned.
@@ -49,11 +47,11 @@ func (r Record) Known(slots map[string]int) Record {
 // Update returns a record with exactly the given nodes, networks and services. If the numbers run out, the remaining
 // keys are omitted from the record and the error wraps ErrFull.
 func (r Record) Update(nodes, networks, services []string) (Record, error) {
-	out := Record{Range: r.Range, Overflow: r.Overflow}
+	out := Record{Range: r.Range}
 	var errs [3]error
 	out.Slots, errs[0] = number(r.Slots, nodes, 1, topology.MaxSlot, "node")
 	out.Networks, errs[1] = number(r.Networks, networks, 1, topology.MaxAppNetwork, "network")
-	if errs[1] != nil && r.Overflow {
+	if errs[1] != nil {
 		given := maps.Clone(out.Networks)
 		maps.Copy(given, r.Networks) // include the numbers that were just released
 		out.Networks, errs[1] = number(
@@ -241,7 +239,6 @@ func (r Record) Number(next, before []workload.Instance) (full []string) {
 			}
 		}
 	}
-	_, most := topology.NetworkLimits(r.Overflow)
 	leaving := hosts{} // these containers still exist for a short time
 	for _, i := range before {
 		if i.Host > 0 && taken.free(i, i.Host) {
@@ -254,7 +251,7 @@ func (r Record) Number(next, before []workload.Instance) (full []string) {
 			continue
 		}
 		var free []int
-		for host := topology.FirstHost; host < topology.FirstHost+most; host++ {
+		for host := topology.FirstHost; host <= topology.LastOverflowHost; host++ {
 			if taken.free(*i, host) {
 				free = append(free, host)
 			}

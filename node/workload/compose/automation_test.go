@@ -75,7 +75,6 @@ volumes:
 		{r.App.Instance(display).BrokerSecret, "my-shop_login"},
 		{r.App.Instance(dump).BrokerSecret, ""},
 		{service(t, r, "my-broker").Spec.CDI, []string{"nvidia.com/gpu=all", "vendor.com/tpu=0"}},
-		{r.App.Requires().Format, 2},
 	} {
 		if diff := cmp.Diff(c[1], c[0]); diff != "" {
 			t.Errorf("loaded settings (-want +got):\n%s", diff)

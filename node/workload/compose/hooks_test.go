@@ -50,8 +50,8 @@ secrets: {token: {external: true}}
 		return workload.Image{Digest: "sha256:1"}, ref == "tools:latest"
 	}, nil)
 	contains(t, fmt.Sprint(pinned.Services[0].Spec.Images(), s.Images()), "[a tools:latest@sha256:1] [a tools]")
-	if hidden := fmt.Sprint(r.App.Redacted()); strings.Contains(hidden, "hunter2") || r.App.Instance(r.App.Services[0]).Requires().Format != 4 {
-		t.Errorf("redacted app = %s, want no password, and an instance that requires format 4", hidden)
+	if hidden := fmt.Sprint(r.App.Redacted()); strings.Contains(hidden, "hunter2") {
+		t.Errorf("redacted app = %s, want no password", hidden)
 	}
 }
 
@@ -86,8 +86,5 @@ services:
 `)
 	contains(t, service(t, r, "web").Spec.HookTime().String(), "10m30s")
 	contains(t, fmt.Sprint(r.Warnings), "also after a restart")
-	if got := r.App.Requires().Format; got != 5 {
-		t.Errorf("required format = %d, want 5", got)
-	}
 	roundTrip(t, r.App)
 }

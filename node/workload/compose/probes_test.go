@@ -24,8 +24,8 @@ secrets: {token: {file: token}}
 	contains(t, fmt.Sprint(s.Live.Test, s.Ready.Test), "[CMD check now] [HTTP 8080/health]")
 	text := roundTrip(t, r.App)
 	contains(t, text, "TOKEN: my-shop_token", "PASSWORD: shared", "interval: 2s")
-	if strings.Contains(text, "hunter2") || len(r.App.Readers(workload.KindSecret, "shared")) != 1 || r.App.Requires().Format != 3 {
-		t.Errorf("app = %+v, want format 3, one reader of shared, and no password in:\n%s", r.App, text)
+	if strings.Contains(text, "hunter2") || len(r.App.Readers(workload.KindSecret, "shared")) != 1 {
+		t.Errorf("app = %+v, want one reader of shared and no password in:\n%s", r.App, text)
 	}
 	contains(t, fmt.Sprint(r.App.Redacted().Services[0].Spec.Live.Test), "hidden")
 }

@@ -54,8 +54,8 @@ services:
 	if want := map[string]string{"WHERE": "agents_agent on board3", "OWN": "{{.Title}}", "OS": "{{.Node.Platform.OS}}"}; !maps.Equal(got.Env, want) || got.Hostname != "agent-2" {
 		t.Errorf("hostname %q, environment %q", got.Hostname, got.Env)
 	}
-	if i.Spec.Hash() != hash || i.Requires().Format != 2 || service(t, r, "plain").Spec.Templates {
-		t.Errorf("the plan's spec: %+v, requires %+v", i.Spec, i.Requires())
+	if i.Spec.Hash() != hash || service(t, r, "plain").Spec.Templates {
+		t.Errorf("the plan's spec: %+v", i.Spec)
 	}
 	if got := warnedKeys(r); !slices.Equal(got, []string{"services.agent.deploy.endpoint_mode", "services.agent.environment.OS"}) {
 		t.Errorf("warnings for %q", got)

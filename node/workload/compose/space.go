@@ -24,7 +24,7 @@ type Past struct {
 	// InPlace keeps relative paths as host paths, as for a project that is on a node. It has no effect on an app whose
 	// project files are already in the cluster.
 	InPlace bool
-	// Layers means that the caller and the cluster support Result.Layered.
+	// Layers means that the caller supports Result.Layered.
 	Layers bool
 	// Partial means that the project may lack the read-only paths that were uploaded before, as a file in the console's
 	// editor does. Their services keep those uploads.

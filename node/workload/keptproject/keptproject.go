@@ -13,9 +13,6 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// ProjectFormat is the first format whose masters keep projects.
-const ProjectFormat = 5
-
 // Limits on what the masters keep of a project.
 const (
 	// MaxProjectFile limits the text of one file, and MaxProjectText that of all files, in bytes.

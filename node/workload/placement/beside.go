@@ -209,7 +209,7 @@ func (b *board) crowded(q request) string {
 		if slices.Contains(gone, name) {
 			n--
 		}
-		if n >= b.perNetwork {
+		if n >= topology.MaxOverflowContainers {
 			return fmt.Sprintf("has reached the limit of %d containers on network %s", n, name)
 		}
 	}

@@ -22,8 +22,6 @@ type board struct {
 	devices map[string][]*item
 	// onNetwork counts the containers on each cluster-wide network, by network name.
 	onNetwork map[string]int
-	// perNetwork is the maximum number of containers on one network.
-	perNetwork int
 	// claims counts the services that can run here and on few other nodes.
 	claims int
 	// sizes caches the results of sizeOf.
@@ -159,9 +157,6 @@ func (p *planner) put(it *item, from *board, why string) {
 func (b *Board) leftBehind(i workload.Instance) string {
 	for _, old := range b.Assigned {
 		if targets := b.Statuses[old.ID].MaybeWritten(); len(targets) > 0 && slotOf(old) == slotOf(i) {
-			if b.Node.Format < 4 {
-				return "it starts empty at " + andList(targets) + ", because anonymous volumes do not move"
-			}
 			return "it starts empty at " + andList(targets) +
 				", and " + b.Node.Name + " keeps those files as an old copy"
 		}

@@ -12,7 +12,6 @@ import (
 	"piccolo.io/piccolo/node/workload/addressing"
 	"piccolo.io/piccolo/node/workload/split"
 	"piccolo.io/piccolo/scripts/budget"
-	"piccolo.io/piccolo/topology"
 )
 
 func within(t *testing.T, what string, got, limit int) {
@@ -53,7 +52,7 @@ func planBytes(t *testing.T, count int) (plain, sent int) {
 		ids, nodes = append(ids, b.Node.ID), append(nodes, addressing.Node{ID: b.Node.ID, Key: key[:]})
 	}
 	networks, services := addressing.Keys(apps)
-	numbers, err := addressing.Record{Overflow: true}.Update(ids, networks, services)
+	numbers, err := addressing.Record{}.Update(ids, networks, services)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +62,7 @@ func planBytes(t *testing.T, count int) (plain, sent int) {
 	network := numbers.Network(nodes, apps, plans)
 	for _, id := range ids {
 		p := workload.Plan{Node: id, Instances: plans[id], Network: network.Of(id)}
-		rest, compressed := split.Compress(p, topology.Format)
+		rest, compressed := split.Compress(p)
 		whole, _ := json.Marshal(p)
 		head, _ := json.Marshal(rest)
 		plain, sent = plain+len(whole), sent+len(head)+len(compressed)

@@ -209,9 +209,6 @@ func (s *service) mayMeet(c workload.Condition) bool {
 // awaits returns the instance's Awaits. It does not depend on the dependencies' health, because the plan must still be
 // right after a power cut.
 func (it *item) awaits() []string {
-	if it.board.Node.Format < workload.OrderFormat {
-		return nil
-	}
 	var names []string
 	for _, d := range it.DependsOn {
 		on := it.slot.service.app.byName[d.Service]

@@ -127,9 +127,6 @@ func (p *planner) applyHomes(it *item) {
 	if awaitsUpdate && !data.preparedFor(s.app.def.Revision) && !data.postpones(s.app) {
 		it.Wait = cmp.Or(it.Wait, waitRevision)
 	}
-	if why := it.board.older(workload.Instance{Homes: it.Homes}.Requires()); why != "" && len(it.Homes) > 0 {
-		it.Wait = cmp.Or(it.Wait, it.board.Node.Name+" "+why)
-	}
 }
 
 func (p *planner) nameOf(node string) string {
@@ -165,7 +162,7 @@ func (p *planner) awayFromData(q request, b *board) string {
 	if data.node != "" && data.node != b.Node.ID {
 		return "does not have its data, which is on " + p.nameOf(data.node)
 	}
-	return b.older(workload.Instance{Homes: data.mounts}.Requires())
+	return ""
 }
 
 // waitsForData reports whether the slot's instance is stopped, or cannot be placed, because of a Home.

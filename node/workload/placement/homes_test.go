@@ -158,15 +158,6 @@ func TestStandbyReservesMemory(t *testing.T) {
 	same(t, "candidates", fmt.Sprint(s.situation().Candidates("shop", []string{"db"})), "[n-1]")
 }
 
-func TestOlderNodeGetsNoHome(t *testing.T) {
-	s := three()
-	s.boards["n-1"].Node.Format = 1
-	s.home(workload.Home{Node: "n-1", Dir: "/disk"})
-	s.deploy(mirrored(shop("v1")))
-	s.turns(3)
-	same(t, "instances", s.on("shop", "db"), "")
-}
-
 // Deploying again makes the volume floating and its service exclusive.
 func TestFileServerVolumeFailsOverWithoutOverlap(t *testing.T) {
 	s := three()

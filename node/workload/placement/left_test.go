@@ -33,23 +33,20 @@ func TestServiceWaitsForTheVolumeOfARemovedNode(t *testing.T) {
 	same(t, "when a node has it", s.on("shop", "db"), "1@board1")
 }
 
-// A node that is too old to support DataOn does not get the instance.
 func TestPlanNamesTheRemovedNodeThatHadTheFiles(t *testing.T) {
 	t.Parallel()
 	s := three()
 	bind := func(s *workload.Service) {
 		s.Spec.Mounts = []workload.Mount{{Type: workload.MountBind, Source: "/srv/db", Target: "/data", CreatePath: true}}
 	}
-	s.boards["n-1"].Node.Format = 0
-	s.boards["n-2"].Node.Format, s.boards["n-3"].Node.Format = 1, 1
 	s.left = []workload.LeftData{{Node: "n-9", Name: "board9", Slots: []string{"shop/db/1"}}}
 	s.deploy(app("shop", service("db", "v1", 3, bind)))
 	s.turns(6)
 	instances := 0
 	for id, b := range s.boards {
 		for _, i := range b.plan {
-			if (i.DataOn == "board9") != (i.Slot == "1") || i.Slot == "1" && id == "n-1" {
-				t.Errorf("slot %s on %s has DataOn %q; want board9 only for slot 1, which must not be on n-1", i.Slot, id, i.DataOn)
+			if (i.DataOn == "board9") != (i.Slot == "1") {
+				t.Errorf("slot %s on %s has DataOn %q; want board9 only for slot 1", i.Slot, id, i.DataOn)
 			}
 			instances++
 		}

@@ -171,9 +171,6 @@ func (p *planner) refuses(q request, b *board, homes []home) string {
 	if why := cmp.Or(q.refusal(b), p.awayFromData(q, b)); why != "" {
 		return why
 	}
-	if why := b.older(workload.Instance{DataOn: p.leftSlots[q.slot.key()]}.Requires()); why != "" {
-		return why
-	}
 	if why := q.unconnected(b); why != "" {
 		return why
 	}
@@ -228,7 +225,7 @@ func (q request) unconnected(b *board) string {
 	return ""
 }
 
-// missingNetwork returns the name of such a network, or "". Older nodes report no networks and always pass.
+// missingNetwork returns the name of such a network, or "". A node whose networks are unknown always passes.
 func (q request) missingNetwork(b *board) string {
 	if len(b.Networks) == 0 {
 		return ""

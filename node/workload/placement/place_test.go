@@ -79,7 +79,6 @@ func TestServiceRunsOnlyOnSuitableNodes(t *testing.T) {
 	}
 }
 
-// Older nodes do not report their networks.
 func TestServiceWaitsForANodeWithItsExternalNetwork(t *testing.T) {
 	t.Parallel()
 	s := newSim(board(1, 1024), board(2, 1024))
@@ -102,7 +101,7 @@ func TestServiceWaitsForANodeWithItsExternalNetwork(t *testing.T) {
 	s = newSim(board(1, 1024))
 	s.deploy(a)
 	s.turns(2)
-	same(t, "an older node", s.on("shop", "web"), "1@board1")
+	same(t, "a node whose networks are unknown", s.on("shop", "web"), "1@board1")
 }
 
 func TestStatesThatTakeNoWork(t *testing.T) {

@@ -187,14 +187,8 @@ func newPlanner(s Situation) *planner {
 		},
 	}
 	sorted := inOrder(s.Boards, func(a, b *Board) int { return cmp.Compare(a.Node.ID, b.Node.ID) })
-	nodes := make([]topology.Node, len(sorted))
-	for i, b := range sorted {
-		nodes[i] = b.Node
-	}
-	_, perNetwork := topology.NetworkLimits(topology.Understood(nodes, topology.OverflowFormat, "") == nil)
 	for i, b := range sorted {
 		p.boards = append(p.boards, newBoard(i, *b))
-		p.boards[i].perNetwork = perNetwork
 	}
 	targets := inOrder(s.Targets, func(a, b *Target) int { return cmp.Compare(a.Record.Name, b.Record.Name) })
 	for _, t := range targets {

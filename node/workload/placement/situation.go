@@ -11,7 +11,7 @@ import (
 type Board struct {
 	Node topology.Node
 	// Reported means that the node has sent a report. The report provides Statuses (by instance ID), Devices (paths
-	// under /dev, and CDI names), and Volumes and Networks (by Podman's names). Older nodes report no networks.
+	// under /dev, and CDI names), and Volumes and Networks (by Podman's names). No networks means unknown.
 	Reported bool
 	Statuses map[string]workload.InstanceStatus
 	Devices  []string

@@ -10,17 +10,14 @@ import (
 )
 
 const (
-	// Format is the first format that reads compressed plans and reports.
-	Format = 3
 	// minServices is the size of the service table from which compressing a sent plan is worth its CPU time.
 	minServices = 16
-	// incomplete is the role in the rest of a plan. If an older master sends the rest alone, a node rejects it for its
-	// role, and keeps its current plan.
+	// incomplete is the role in the rest of a plan. A node that gets the rest alone rejects it for its role, and keeps
+	// its current plan.
 	incomplete topology.Role = "compressed by a newer piccolo"
 )
 
-// Table splits off the networks and services of a plan. A leader of an older release computes them again, so the rest
-// has all that it needs.
+// Table splits off the networks and services of a plan.
 func Table(p workload.Plan) (workload.Plan, [][]byte) {
 	if p.Network == nil {
 		return p, nil
@@ -41,7 +38,7 @@ func cutTable(p workload.Plan) (workload.Plan, []byte) {
 	return p, table
 }
 
-// Containers splits off the containers of a report. No decision of an older master depends on them.
+// Containers splits off the containers of a report.
 func Containers(r workload.Report) (workload.Report, [][]byte) {
 	if len(r.Containers) == 0 {
 		return r, nil
@@ -53,10 +50,9 @@ func Containers(r workload.Report) (workload.Report, [][]byte) {
 	return r, parts
 }
 
-// Compress prepares a plan for a node of the given format. It returns p and nil if the plan is small or the node is
-// too old.
-func Compress(p workload.Plan, format int) (rest workload.Plan, compressed []byte) {
-	if format < Format || p.Network == nil || len(p.Network.Services) < minServices {
+// Compress prepares a plan for a node. It returns p and nil if the plan is small.
+func Compress(p workload.Plan) (rest workload.Plan, compressed []byte) {
+	if p.Network == nil || len(p.Network.Services) < minServices {
 		return p, nil
 	}
 	rest, table := cutTable(p)

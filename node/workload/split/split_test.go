@@ -38,7 +38,7 @@ func report(apps string, values ...string) (r workload.Report) {
 
 func TestJoinedPartsRestoreTheValue(t *testing.T) {
 	for _, p := range []workload.Plan{plan(), plan("1"), plan("1", "2", "3")} {
-		rest, compressed := Compress(p, Format)
+		rest, compressed := Compress(p)
 		if rest.Instances != nil || rest.Network.Services != nil || rest.Features == nil {
 			t.Errorf("the rest is %+v", rest)
 		}
@@ -57,18 +57,12 @@ func TestJoinedPartsRestoreTheValue(t *testing.T) {
 	}
 }
 
-func TestOlderReleasesNeverAcceptPartialPlan(t *testing.T) {
+func TestPartialPlanIsInvalid(t *testing.T) {
 	p := plan("1")
-	if rest, compressed := Compress(p, Format-1); compressed != nil || !reflect.DeepEqual(rest, p) {
-		t.Errorf("an older node gets %+v", rest)
-	}
 	if err := p.Validate(p.Node); err != nil {
 		t.Fatal(err)
 	}
 	rest, _ := Table(p)
-	if !reflect.DeepEqual(rest.Instances, p.Instances) {
-		t.Errorf("an older leader sees the instances %+v", rest.Instances)
-	}
 	if err := rest.Validate(p.Node); err == nil || !strings.Contains(err.Error(), "newer piccolo") {
 		t.Errorf("a plan without its table: got %v", err)
 	}
@@ -88,7 +82,7 @@ func TestLengthRevealsNothing(t *testing.T) {
 		leaks bool
 	}{
 		"plan": {func(secret, guess string) int {
-			_, compressed := Compress(plan(secret, guess), Format)
+			_, compressed := Compress(plan(secret, guess))
 			return len(compressed)
 		}, false},
 		"report":               {stored("ab"), false},

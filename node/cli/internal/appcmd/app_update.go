@@ -2,7 +2,6 @@ package appcmd
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -53,17 +52,8 @@ func (a *Commands) AppUpdateCommands() []kit.Command {
 	}}
 }
 
-func checkImages(ctx context.Context, conn *client.HTTP) ([]imageupdate.ServiceImage, error) {
-	list, err := imageupdate.Check.Call(ctx, conn, op.None{})
-	if kit.NotFound(err) {
-		return nil, api.Conflictf("cannot list outdated images: %s", kit.Classify(err).Message).
-			WithHint("if the masters run an older release, run `piccolo upgrade`, or `piccolo app update APP`")
-	}
-	return list, err
-}
-
 func (a *Commands) listOutdated(c *ucli.Context, conn *client.HTTP, _ []string) error {
-	list, err := checkImages(c.Context, conn)
+	list, err := imageupdate.Check.Call(c.Context, conn, op.None{})
 	if err != nil {
 		return err
 	}
@@ -149,7 +139,7 @@ func (a *Commands) updateApp(c *ucli.Context, conn *client.HTTP, arg []string) e
 
 // updateAll continues after an app has failed, because one bad image must not keep the other apps outdated.
 func (a *Commands) updateAll(c *ucli.Context, conn *client.HTTP, _ []string) error {
-	list, err := checkImages(c.Context, conn)
+	list, err := imageupdate.Check.Call(c.Context, conn, op.None{})
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,6 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
-	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"
 )
@@ -91,9 +90,7 @@ func (a *Commands) deploy(c *ucli.Context, conn *client.HTTP, files []string) er
 	}
 	read, err := a.readCompose(c, conn, files)
 	if err == nil {
-		err = a.selectServices(c, conn, read)
-	}
-	if err == nil {
+		a.selectServices(c, conn, read)
 		err = a.confirmUndoing(c, read)
 	}
 	var deliveries *deploy.Deliveries
@@ -130,7 +127,8 @@ func (a *Commands) deploy(c *ucli.Context, conn *client.HTTP, files []string) er
 	if err := a.sendFiles(c.Context, conn, app, read.Imports, deliveries); err != nil {
 		return err
 	}
-	app = withSources(c.Context, conn, app, read)
+	app.Original = read.Text
+	app.Project = read.Project
 	d, err := a.deployPushed(c.Context, conn, app, c.Bool("push"))
 	if err != nil {
 		return err
@@ -158,19 +156,6 @@ func (a *Commands) addDryRunNotes(read compose.Result) {
 	if names := a.selection.Recreate; len(names) > 0 {
 		a.remarks.note("the containers of " + strings.Join(names, ", ") + " would be replaced in any case")
 	}
-}
-
-// withSources adds the Compose file's text and the project to a deploy. Older masters refuse unknown fields.
-func withSources(ctx context.Context, conn *client.HTTP, app workload.App, read compose.Result) workload.App {
-	nodes, err := conn.Nodes(ctx)
-	masters := slices.DeleteFunc(nodes.Value, func(n topology.Node) bool { return n.Role != topology.RoleMaster })
-	if err == nil && topology.Understood(masters, workload.OriginalFormat, "") == nil {
-		app.Original = read.Text
-	}
-	if err == nil && topology.Understood(masters, keptproject.ProjectFormat, "") == nil {
-		app.Project = read.Project
-	}
-	return app
 }
 
 // readCompose loads the Compose files named on the command line and collects their notes and warnings.
@@ -260,7 +245,7 @@ func (a *Commands) followChange(c *ucli.Context, conn *client.HTTP, d api.Deploy
 	}
 	if !d.Changed {
 		now, err := conn.App(c.Context, d.App)
-		switch v, _ := Verdict(now.Value.AppStatus, now.Value.Instances); {
+		switch v := now.Value.Verdict; {
 		case err != nil:
 			return err
 		case now.Value.Revision == d.Revision && v != workload.VerdictPending:
@@ -371,7 +356,7 @@ func SettledError(app api.AppDetail) error {
 	if len(st.Log) > 0 {
 		why += "; last log lines of the failed container:\n  " + strings.Join(st.Log, "\n  ")
 	}
-	switch v, _ := Verdict(st, nil); {
+	switch v := st.Verdict; {
 	case v == workload.VerdictRolledBack && st.RestartFailed():
 		return api.Conflictf("the restart of app %s failed and was undone; revision %d is running: %s",
 			st.Name, st.Running, why).
@@ -469,7 +454,7 @@ func (a *Commands) tryDeploy(
 	if err != nil {
 		return err
 	}
-	summarized := len(d.Summary) > 0 // not for a new app, or by an older master
+	summarized := len(d.Summary) > 0 // not for a new app
 	for _, f := range changed {
 		if !f.Own || !summarized {
 			g.Add(f.Verb, f.Shown, "-", "-", f.Why)

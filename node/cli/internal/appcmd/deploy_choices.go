@@ -4,18 +4,14 @@ import (
 	"errors"
 	"flag"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/deploy"
-	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/tree"
-	"piccolo.io/piccolo/topology"
 )
 
 // pathsFlag is a boolean flag that also accepts paths, as in --flag=PATH. It can be repeated.
@@ -61,24 +57,15 @@ func fileChoiceFlags() []ucli.Flag {
 	}
 }
 
-// fileChoices returns the choices that the flags make. It fails if a master would not understand them.
-func fileChoices(c *ucli.Context, conn *client.HTTP) (deploy.Choices, error) {
+// fileChoices returns the choices that the flags make.
+func fileChoices(c *ucli.Context) (deploy.Choices, error) {
 	selected := func(name string) selectedPaths {
 		if value, ok := c.Generic(name).(*selectedPaths); ok {
 			return *value
 		}
 		return selectedPaths{}
 	}
-	choices, err := combineChoices(selected("overwrite-files"), selected("keep-files"), selected("remove-files"))
-	if err != nil || choices.Paths.IsZero() {
-		return choices, err
-	}
-	nodes, err := conn.Nodes(c.Context)
-	if err != nil {
-		return choices, err
-	}
-	masters := slices.DeleteFunc(nodes.Value, func(n topology.Node) bool { return n.Role != topology.RoleMaster })
-	return choices, topology.Understood(masters, workload.RemovalFormat, deploy.PathChoices)
+	return combineChoices(selected("overwrite-files"), selected("keep-files"), selected("remove-files"))
 }
 
 func combineChoices(overwrite, keep, remove selectedPaths) (deploy.Choices, error) {

@@ -6,10 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
@@ -28,9 +26,6 @@ var (
 
 // following tracks the state of an app during a rollout.
 type following struct {
-	// expiry ends the wait when time alone changes a verdict that the master is too old to publish.
-	expiry *time.Timer
-
 	app  *Commands
 	conn *client.HTTP
 	// want starts as deployed, and moves on to a revision of the parent cluster that was waiting for it.
@@ -53,10 +48,6 @@ func (a *Commands) FollowApp(ctx context.Context, conn *client.HTTP, d api.Deplo
 		instances: map[string]workload.InstanceStatus{},
 		progress:  a.NewRolloutProgress(),
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	f.expiry = time.AfterFunc(math.MaxInt64, func() { cancel(errSettled) })
-	defer f.expiry.Stop()
 	stop := f.progress.watchPulls(ctx, conn, d.App)
 	err := conn.Watch(ctx, []string{feed.KindApp, feed.KindInstance}, "", func(ch feed.Change) error {
 		return f.change(ctx, ch)
@@ -65,7 +56,7 @@ func (a *Commands) FollowApp(ctx context.Context, conn *client.HTTP, d api.Deplo
 	last := api.AppDetail{AppStatus: f.status, Instances: slices.Collect(maps.Values(f.instances))}
 	lean.SortFunc(last.Instances, workload.InstanceStatus.Compare)
 	switch {
-	case errors.Is(err, errSettled), context.Cause(ctx) == errSettled:
+	case errors.Is(err, errSettled):
 		return last, nil
 	case ctx.Err() != nil:
 		return last, errDetached
@@ -126,8 +117,7 @@ func (f *following) change(ctx context.Context, ch feed.Change) error {
 	}
 	instances := slices.Collect(maps.Values(f.instances))
 	f.progress.Update(f.status, instances)
-	f.expiry.Stop()
-	switch v, again := Verdict(f.status, instances); {
+	switch v := f.status.Verdict; {
 	case f.status.Revision > f.want.Revision && strings.HasSuffix(f.status.By, auth.Parent("").String()):
 		// The parent cluster's revision was waiting for this change.
 		f.want.Revision = f.status.Revision
@@ -144,18 +134,8 @@ func (f *following) change(ctx context.Context, ch feed.Change) error {
 		}
 	case v != workload.VerdictPending:
 		return errSettled
-	case again > 0:
-		f.expiry.Reset(again)
 	}
 	return nil
-}
-
-// Verdict returns the master's verdict. For an older master, it returns what a current one would decide.
-func Verdict(st workload.AppStatus, instances []workload.InstanceStatus) (workload.Verdict, time.Duration) {
-	if st.Verdict != "" {
-		return st.Verdict, 0
-	}
-	return st.Judge(instances, time.Now())
 }
 
 func (f *following) removed() error {

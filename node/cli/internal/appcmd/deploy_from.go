@@ -52,7 +52,7 @@ func (a *Commands) deployFrom(c *ucli.Context, conn *client.HTTP, files []string
 		return api.Invalidf("deploying from Git needs --from and -p, and takes no file").
 			WithHint("run `piccolo deploy -p APP --from URL`")
 	}
-	choices, err := fileChoices(c, conn)
+	choices, err := fileChoices(c)
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,6 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/imagecmd"
-	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/forecast"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
@@ -24,10 +23,6 @@ func (a *Commands) checkLocalImages(ctx context.Context, conn *client.HTTP, read
 		return nil
 	}
 	unavailable, err := forecast.UnavailableImages.Call(ctx, conn, q)
-	if kit.NotFound(err) {
-		a.remarks.note("the masters run an older release, so the dry run has not checked the images")
-		return nil
-	}
 	for _, image := range unavailable {
 		neverPulled := slices.Contains(q.NeverPulled, image) || strings.HasPrefix(image, "localhost/")
 		switch {

@@ -157,7 +157,7 @@ func (a *Commands) portWarnings(ctx context.Context, conn *client.HTTP, app api.
 	}
 	ctx, cancel := context.WithTimeout(ctx, portCheckTimeout)
 	defer cancel()
-	problems, _ := listening.Check.Call(ctx, conn, app.Name) // an older master cannot check them
+	problems, _ := listening.Check.Call(ctx, conn, app.Name) // the warnings are optional
 	for _, p := range problems {
 		switch text := display.Sanitize(p.Message + "; " + p.Hint); {
 		case p.Severity != workload.SeverityInfo:

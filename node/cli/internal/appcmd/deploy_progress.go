@@ -76,7 +76,7 @@ func (p *rolloutProgress) watchPulls(ctx context.Context, conn op.Doer, app stri
 		for wake.Sleep(ctx, interval) {
 			var list []pulls.Pull
 			if p.pulling() {
-				list, _ = pulls.List.Call(ctx, conn, app) // older masters report no sizes
+				list, _ = pulls.List.Call(ctx, conn, app) // the sizes are optional
 			}
 			p.mu.Lock()
 			p.Pulls = list

@@ -26,7 +26,6 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/node/workload/streamproto"
-	"piccolo.io/piccolo/topology"
 )
 
 // past calls deploy.Past for Compose files read on this machine, which may itself be a node.
@@ -44,20 +43,15 @@ func (a *Commands) past(ctx context.Context, conn *client.HTTP, app string) (com
 		}
 		return have.Name
 	}
-	if nodes, err := conn.Nodes(ctx); err == nil { // otherwise the deploy fails too
-		past.Layers = topology.Understood(nodes.Value, workload.DeliveryFormat, "") == nil
-	}
+	past.Layers = true
 	past.InPlace = !a.Remote || err != nil
-	if err != nil && kit.NotFound(err) { // a master of an earlier release
-		err = nil
-	}
 	return past, err
 }
 
 // planFiles decides what a deploy does with the project's writable paths, and then pushes its large directories. It
 // changes no app.
 func (a *Commands) planFiles(c *ucli.Context, conn *client.HTTP, read *compose.Result) (*deploy.Deliveries, error) {
-	choices, err := fileChoices(c, conn)
+	choices, err := fileChoices(c)
 	if err = cmp.Or(err, MayImport(c.Context, conn, read.Imports)); err != nil {
 		return nil, err
 	}

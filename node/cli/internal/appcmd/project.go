@@ -126,7 +126,7 @@ func deployedFromHere(ctx context.Context, conn *client.HTTP, o compose.Options,
 }
 
 // selectServices sets a.selection, and warns if the deploy removes the services of a profile.
-func (a *Commands) selectServices(c *ucli.Context, conn *client.HTTP, read compose.Result) error {
+func (a *Commands) selectServices(c *ucli.Context, conn *client.HTTP, read compose.Result) {
 	a.selection.Services = read.Selected
 	for _, s := range read.App.Services {
 		if c.Bool("force-recreate") && (read.Named == nil || slices.Contains(read.Named, s.Name)) {
@@ -142,15 +142,6 @@ func (a *Commands) selectServices(c *ucli.Context, conn *client.HTTP, read compo
 			}
 		}
 	}
-	if a.selection.Services == nil && a.selection.Recreate == nil {
-		return nil
-	}
-	nodes, err := conn.Nodes(c.Context)
-	if err != nil {
-		return err
-	}
-	masters := slices.DeleteFunc(nodes.Value, func(n topology.Node) bool { return n.Role != topology.RoleMaster })
-	return topology.Understood(masters, api.SelectionFormat, "a deploy of single services or with --force-recreate")
 }
 
 // submit deploys the selected services of app.

@@ -162,7 +162,7 @@ func (a *Commands) VolumesOn(ctx context.Context, conn *client.HTTP, n topology.
 	if n.Status == topology.StatusPending {
 		return "", nil
 	}
-	volumes, err := volume.Copies(ctx, conn, volume.VolumeQuery{})
+	volumes, err := volume.List.Call(ctx, conn, volume.VolumeQuery{})
 	if err != nil {
 		return "", err
 	}
@@ -175,7 +175,7 @@ func (a *Commands) VolumesOn(ctx context.Context, conn *client.HTTP, n topology.
 		}
 	}
 	if len(names) > 0 {
-		backups, _ := volumebackup.ListStatus.Call(ctx, conn, op.None{}) // older masters have none
+		backups, _ := volumebackup.ListStatus.Call(ctx, conn, op.None{}) // the hint is optional
 		for _, b := range backups {
 			if hint := b.RestoreHint(); hint != "" && slices.Contains(names, b.Name) {
 				restores = append(restores, hint)

@@ -700,7 +700,7 @@ func (a *Commands) showNode(c *ucli.Context, conn *client.HTTP, args []string) e
 		if n.Lost() || n.Usage == nil || c.Bool("stale") {
 			return
 		}
-		s, _ := storage.Get.Call(c.Context, conn, n.ID) // subs and older nodes do not list disks
+		s, _ := storage.Get.Call(c.Context, conn, n.ID) // subs do not list disks
 		title := "Disks"
 		for _, line := range s.Lines(n.Name) {
 			fmt.Fprintf(w, "%-12s %s\n", title, display.Sanitize(line))

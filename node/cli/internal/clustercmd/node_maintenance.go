@@ -44,9 +44,6 @@ func (a *Commands) maintain(c *ucli.Context, conn *client.HTTP, arg []string) er
 	case err == nil:
 	case c.Bool("dry-run") || c.Bool("wait"):
 		return err
-	case kit.Classify(err).Kind == api.KindNotFound: // older masters do not have this route
-		wait = false
-		a.Notef("Warning: this master is too old to list the instances that will move or stop.")
 	case interactive: // only the confirmation prompt needs the list
 		return err
 	default:
@@ -106,7 +103,7 @@ func (a *Commands) offerMoves(
 	}
 	requested := c.Bool("move-volumes")
 	copies, err := volume.List.Call(c.Context, conn, volume.VolumeQuery{})
-	if err != nil && requested { // older masters cannot move volumes
+	if err != nil && requested {
 		return nil, err
 	}
 	var moved []string
@@ -201,7 +198,7 @@ func (a *Commands) followDrain(
 		case <-watching.Done():
 		}
 		st, err := kit.RetryUnavailable(watching, func() (placement.DrainStatus, error) {
-			return drainStatus(watching, conn, q)
+			return api.GetDrainStatus.Call(watching, conn, q)
 		})
 		if err != nil {
 			cancel(err)
@@ -250,20 +247,6 @@ func watchDrain(ctx context.Context, conn *client.HTTP, n topology.Node, changed
 		}
 		return nil
 	})
-}
-
-// drainStatus returns the master's status of a drain. For an older master, it returns what a current one would decide.
-func drainStatus(ctx context.Context, conn *client.HTTP, q api.DrainQuery) (placement.DrainStatus, error) {
-	st, err := api.GetDrainStatus.Call(ctx, conn, q)
-	if !kit.NotFound(err) {
-		return st, err
-	}
-	steps, err := drainSteps(ctx, conn, q.Node)
-	if err != nil {
-		return st, err
-	}
-	instances, err := conn.Instances(ctx, "")
-	return placement.JudgeDrain(q.Node, steps, instances.Value, q.Follow), err
 }
 
 var errCatchingUp = errors.New("the master is catching up with a change")

@@ -143,7 +143,7 @@ func (k *Images) export(ctx context.Context, ref string, platform podman.Platfor
 		if err == nil || sent.began {
 			return err
 		}
-		if isKind(err, api.KindNotFound) { // also the answer of an older master
+		if isKind(err, api.KindNotFound) {
 			err = fmt.Errorf("%w: %w", images.ErrNotFound, err)
 		}
 	}

@@ -33,8 +33,8 @@ type movedJob struct {
 func movedJobs(
 	nodes []topology.Node, plans map[string][]workload.Instance, failures []Failure, reported func(string) []Failure,
 ) map[string][]movedJob {
-	if len(failures) == 0 || topology.Understood(nodes, 4, "moved jobs") != nil {
-		return nil // an older master would show a reported success as a failure
+	if len(failures) == 0 {
+		return nil
 	}
 	lists := map[string][]movedJob{}
 	for _, f := range failures {
@@ -43,7 +43,7 @@ func movedJobs(
 		switch {
 		case len(on) == 0, slices.Contains(on, f.Node):
 			continue
-		case len(on) > 1 && f.LostAt == 0: // from a node before format 5
+		case len(on) > 1 && f.LostAt == 0: // recorded before format 5
 			continue
 		case len(on) > 1:
 			job.LostAt = f.LostAt

@@ -47,17 +47,15 @@ func TestLaterSuccessResolvesTheLostRunOfAMovedJob(t *testing.T) {
 	for name, c := range map[string]struct {
 		on []string
 		// after is the time from the lost run to the last success.
-		after  time.Duration
-		format int
-		want   bool
+		after time.Duration
+		want  bool
 	}{
-		"one replica":                  {on: []string{"a"}, after: time.Minute, format: 5, want: true},
-		"replicas on two nodes":        {on: []string{"a", "b"}, after: time.Minute, format: 5, want: true},
-		"replicas on one node":         {on: []string{"a", "a"}, after: time.Minute, format: 5, want: true},
-		"a success of the same run":    {on: []string{"a", "a"}, after: time.Second, format: 5},
-		"a master that cannot read it": {on: []string{"a"}, after: time.Minute, format: 3},
+		"one replica":               {on: []string{"a"}, after: time.Minute, want: true},
+		"replicas on two nodes":     {on: []string{"a", "b"}, after: time.Minute, want: true},
+		"replicas on one node":      {on: []string{"a", "a"}, after: time.Minute, want: true},
+		"a success of the same run": {on: []string{"a", "a"}, after: time.Second},
 	} {
-		nodes := []topology.Node{{ID: "a", Format: 5}, {ID: "b", Format: 5}, {ID: "old", Format: c.format}}
+		nodes := []topology.Node{{ID: "a"}, {ID: "b"}, {ID: "old"}}
 		plans := map[string][]workload.Instance{}
 		for _, node := range c.on {
 			plans[node] = append(plans[node], workload.Instance{App: ref.App, Service: ref.Service})

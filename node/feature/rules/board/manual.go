@@ -137,7 +137,7 @@ func (m *manualRun) add(a answer[outcome], slots []string) {
 	case a.value.Busy:
 		a.err = busyError(a.value.Error)
 		a.value.Served = m.slots[a.node]
-	case a.refused && !legacyBusy(a.err), legacyUnstarted(a.value):
+	case a.refused:
 		a.value.Unstarted = m.slots[a.node]
 	default:
 		a.value.Served = m.slots[a.node]

@@ -34,9 +34,6 @@ func answerOf(node string, slots []string) answer[outcome] {
 	a := answer[outcome]{node: node}
 	runs := make([]workload.RuleRun, len(slots))
 	switch node {
-	case "format4":
-	case "format4leaves":
-		a.value.Error = runner.NotStarted
 	case "lacks":
 		a.err, a.refused = api.NotFoundf("no rule"), true
 	case "stopped":
@@ -44,8 +41,6 @@ func answerOf(node string, slots []string) answer[outcome] {
 	case "busy":
 		a.value.Busy = true
 		a.value.Error = "occupied"
-	case "format4busy":
-		a.err, a.refused = api.Conflictf("it is already running on busy"), true
 	case "breaks":
 		a.err = api.Interruptedf("cut off")
 	default:
@@ -83,12 +78,9 @@ func TestManualRunServesEachSlotOnce(t *testing.T) {
 		{"leaves/1 b/1 c/2", "c/2+leaves/1 b/1", ""},
 		{"leaves/1 leaves/2 b/1 b/2", "leaves/1,2 b/1", ""},
 		{"leaves/1 b/1 b/2", "b/2+leaves/1 b/1", ""},
-		{"format4leaves/1 format4/1 format4/2", "format4/2+format4leaves/1", ""},
-		{"format4leaves/1 b/1", "format4leaves/1 b/1", ""},
 		{"stopped/1 lacks/1 b/1", "stopped/1 lacks/1 b/1", ""},
 		{"a/1 lacks/2", "a/1+lacks/2", ""},
 		{"busy/1 b/1", "busy/1", "occupied (wait for the run to end)"},
-		{"format4busy/1 b/1", "format4busy/1", "it is already running on busy"},
 		{"fails/1 b/1", "fails/1", "exited"},
 		{"breaks/1 b/1", "breaks/1", "cut off"},
 		{"a/1 breaks/2", "a/1+breaks/2", "cut off"},
@@ -154,8 +146,8 @@ func TestMovingJobThatFinishesItsRunIsBusy(t *testing.T) {
 	if got, err := send(order{Ref: e.Ref, ID: "id"}); err != nil || !got.Busy {
 		t.Errorf("with an ID: got %+v and %v, want a busy outcome", got, err)
 	}
-	if _, err := send(order{Ref: e.Ref}); !legacyBusy(err) || api.Classify(err).Kind != api.KindConflict {
-		t.Errorf("without an ID: got %v, want the conflict that format 4 returns", err)
+	if _, err := send(order{Ref: e.Ref}); err == nil || api.Classify(err).Kind != api.KindConflict {
+		t.Errorf("without an ID: got %v, want a conflict", err)
 	}
 }
 

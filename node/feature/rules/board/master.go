@@ -82,12 +82,6 @@ func Serve(h *feature.Host, values func(app string) map[string]any) {
 		})
 		return func(node string) any { return lists[node] }
 	})
-	h.Admit(func(app workload.App) error {
-		if !slices.ContainsFunc(app.Services, workload.Service.HasRuleUser) {
-			return nil
-		}
-		return topology.Understood(h.Cluster.Nodes(), 3, "the user of a rule") // an older node would ignore it
-	})
 	runHere := func(ctx context.Context, _ auth.Principal, ref Ref) (run workload.RuleRun, err error) {
 		var answer bytes.Buffer
 		request, err := json.Marshal(ref)

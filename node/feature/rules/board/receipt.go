@@ -18,8 +18,7 @@ const (
 	keptReceipts = 32
 )
 
-// order asks a node for a manual run. Masters before format 5 and RunHere set only Ref, and nodes before format 5 read
-// only Ref.
+// order asks a node for a manual run. RunHere sets only Ref.
 type order struct {
 	Ref
 	// ID identifies the user's request.
@@ -32,7 +31,7 @@ type order struct {
 type outcome struct {
 	workload.RuleRun
 	// Served lists the slots that the result is for. Unstarted lists those that were stopped or left the node first,
-	// so that another node may run them. Nodes before format 5 send neither.
+	// so that another node may run them.
 	Served    []string `json:"served,omitempty"`
 	Unstarted []string `json:"unstarted,omitempty"`
 	// Busy means that the node has refused an order with an ID, because it is running the rule. Error is the refusal.

@@ -51,7 +51,6 @@ func serve(h *feature.Host, t *action.Table) *updater {
 		Prefix: "sightings",
 		Tag:    "sighting",
 		Noun:   "followed image",
-		Format: 2,
 	})
 	t.Do[workload.DoUpdate] = u.act
 	t.Do[workload.DoCheck] = u.act

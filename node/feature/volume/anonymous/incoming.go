@@ -2,7 +2,6 @@ package anonymous
 
 import (
 	"context"
-	"errors"
 	"io"
 	"time"
 
@@ -19,8 +18,7 @@ func (s *Service) announce(ctx context.Context, v Volume) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A node of format 4 ignores the request, and ends the stream without an acknowledgment.
-	if _, err := io.CopyN(io.Discard, stream, 1); err != nil && !errors.Is(err, io.EOF) {
+	if _, err := io.CopyN(io.Discard, stream, 1); err != nil {
 		_ = stream.Close()
 		return nil, err
 	}

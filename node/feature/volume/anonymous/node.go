@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	// name identifies the feature in plans, reports and calls, and format is the first that has it.
-	name, format = "anonymous", 4
+	// name identifies the feature in plans, reports and calls.
+	name = "anonymous"
 	// maxReported limits a report. Further old copies appear when the user has deleted some.
 	maxReported = 200
 )

@@ -146,10 +146,6 @@ func (s *Service) whyNotEnclosed(app workload.App, service workload.Service, m w
 	if service.Replicas > 1 || service.Autoscale != nil {
 		return "each replica has its own"
 	}
-	// An older node would hide the files.
-	if err := topology.Understood(s.h.Cluster.Nodes(), format, "protecting it"); err != nil {
-		return err.Error()
-	}
 	return ""
 }
 
@@ -254,9 +250,6 @@ func (s *Service) Pass(ctx context.Context, volumes []Volume, to topology.Node) 
 	if len(volumes) == 0 {
 		return nil, nil
 	}
-	if err := Supported(to); err != nil {
-		return nil, err
-	}
 
 	var r request
 	for _, v := range volumes {
@@ -282,11 +275,6 @@ func (s *Service) Pass(ctx context.Context, volumes []Volume, to topology.Node) 
 		passed = append(passed, v)
 	}
 	return passed, s.call(ctx, to.ID, r)
-}
-
-// Supported returns an error if a node is too old to receive anonymous volumes.
-func Supported(n topology.Node) error {
-	return topology.Understood([]topology.Node{n}, format, "moving an anonymous volume")
 }
 
 func (s *Service) copy(ctx context.Context, v Volume, to topology.Node, into transfer.Place) error {

@@ -449,7 +449,6 @@ func (s *Service) nodesForCopies(ctx context.Context, g group, r Record, n int) 
 	if cause, ok := errors.AsType[*api.Error](err); ok {
 		tooFew.Hint = cmp.Or(cause.Hint, tooFew.Hint)
 	}
-	err = cmp.Or(err, topology.Understood(s.h.Cluster.Nodes(), workload.FeatureFormat, "copies"))
 	if err != nil {
 		tooFew.Message += ": " + strings.TrimSuffix(err.Error(), " ("+tooFew.Hint+")")
 	}

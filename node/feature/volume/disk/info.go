@@ -276,12 +276,6 @@ func (s *Service) troubleAlerts() (list []workload.Alert) {
 			message := "volume " + r.label() + ": " + info.Problem
 			list = append(list, alert("VolumeProblem", workload.SeverityWarning, r.App, r.ID, message, show))
 		}
-		for _, id := range writer.Damaged {
-			message := fmt.Sprintf("the images of volume %s on %s and %s differ",
-				r.label(), s.nameOf(r.Writer), s.nameOf(id))
-			hint := "one of their disks may be failing: check the app's data, and the kernel logs of both nodes"
-			list = append(list, alert("VolumeDamaged", workload.SeverityError, r.App, r.ID+"-"+id, message, hint))
-		}
 		if writer.NearlyFull {
 			message := fmt.Sprintf("volume %s uses more than 80%% of its %s", r.label(), op.Bytes(r.Size))
 			hint := "delete files or raise size; without size, the volume grows when all its nodes have room"

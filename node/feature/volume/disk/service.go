@@ -53,7 +53,7 @@ type versionSeen struct {
 // New adds the disks to a node's control plane. places must have been created first, so that a disk's Home wins.
 func New(h *feature.Host, places *place.Service) *Service {
 	s := &Service{h: h, places: places, leaving: map[string]chan error{}, records: feature.Open[Record](h, records.Kind{
-		Prefix: "disks", Tag: "disk", Noun: "protected volume", List: "piccolo volume ls", Format: 2, Limit: maxDisks,
+		Prefix: "disks", Tag: "disk", Noun: "protected volume", List: "piccolo volume ls", Limit: maxDisks,
 	})}
 	places.Writer = func(key string) string {
 		r, _ := s.Of(key) // zero for a plain volume

@@ -52,12 +52,7 @@ func (s *Service) checkRoom(ctx context.Context, node string, bytes int64, pendi
 		if !r.occupies(node) {
 			continue
 		}
-		used, known := a.Allocated[r.ID]
-		stored, _ := s.records.Get(r.ID)
-		if !known && s.Status(node, r.ID).Usable { // a node of format 2
-			used = stored.Value.Size
-		}
-		owed += max(r.footprint()-used, 0)
+		owed += max(r.footprint()-a.Allocated[r.ID], 0)
 	}
 	if bytes <= a.Free-owed-chain.Reserve {
 		return nil

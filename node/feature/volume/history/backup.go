@@ -95,13 +95,7 @@ func (s *Service) logToUpload(ctx context.Context, r disk.Record, sync bool) (no
 		}
 		return parts[0], nil
 	}
-	nodes, err := s.checkedLoggingNodes(r)
-	if err != nil && slices.ContainsFunc(s.disks.Info(r).Copies, disk.DiskCopy.CatchingUp) {
-		return nodeHistory{}, volumebackup.ErrNotReady // after a restore or a move
-	}
-	if err != nil {
-		return nodeHistory{}, err
-	}
+	nodes := s.loggingNodes(r)
 	p := s.askAll(ctx, nodes[:1], r.ID, mirror.Query{Do: mirror.DoList}, listTimeout)[0]
 	_, recording := p.Growing()
 	noCurrentCopy := len(r.Copies) > 0 && nodes[0] == r.Writer

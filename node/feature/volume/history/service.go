@@ -31,8 +31,6 @@ const (
 	listTimeout, markTimeout = 5 * time.Second, time.Minute
 	// maxReply limits a node's reply, in bytes.
 	maxReply = 1 << 20
-	// writerLogFormat is the format from which a writer keeps its own log while no copy is current.
-	writerLogFormat = 3
 )
 
 // Service is the masters' side of the history.
@@ -61,7 +59,7 @@ func New(h *feature.Host, places *place.Service, disks *disk.Service, backups *v
 	s := &Service{h: h, places: places, disks: disks, backups: backups, trials: map[string]trial{}}
 	s.failing = map[string]failingSnapshot{}
 	s.updates = feature.Open[updates](h, records.Kind{
-		Prefix: "diskupdates", Tag: "disk-updates", Noun: "protected volume", List: "piccolo volume ls", Format: 2,
+		Prefix: "diskupdates", Tag: "disk-updates", Noun: "protected volume", List: "piccolo volume ls",
 	})
 	h.Homes(s.homes)
 	h.Reconcile(s.prepareUpdates, master.AppsChanged, s.updates, disks, places)
@@ -159,25 +157,9 @@ func (s *Service) loggingNodes(r disk.Record) (nodes []string) {
 	return nodes
 }
 
-// checkedLoggingNodes is like loggingNodes, but fails if the writer should stand in for its copies and is too old for
-// that.
-func (s *Service) checkedLoggingNodes(r disk.Record) ([]string, error) {
-	nodes := s.loggingNodes(r)
-	writer, _ := s.h.Cluster.Node(r.Writer)
-	noCurrentCopy := len(r.Copies) > 0 && nodes[0] == r.Writer
-	if noCurrentCopy && writer.Format < writerLogFormat {
-		return nil, api.Unavailablef("it has no current copy, so its history is not up to date").
-			WithHint("run `piccolo volume show` to see its state")
-	}
-	return nodes, nil
-}
-
 // syncLogs syncs the disk, and returns the logs that have all its writes. It pins that state unless name is empty.
 func (s *Service) syncLogs(ctx context.Context, r disk.Record, name string) ([]nodeHistory, error) {
-	nodes, err := s.checkedLoggingNodes(r)
-	if err != nil {
-		return nil, err
-	}
+	nodes := s.loggingNodes(r)
 	timedOut := api.Unavailablef("cannot sync the disk within %s", markTimeout)
 	limited, cancel := context.WithTimeoutCause(ctx, markTimeout, timedOut)
 	defer cancel()

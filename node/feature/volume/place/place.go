@@ -21,8 +21,6 @@ import (
 )
 
 const (
-	// format is the format that introduced locations and holds.
-	format = 2
 	// maxLocations and maxHolds limit the records.
 	maxLocations, maxHolds = 1000, 32
 )
@@ -85,7 +83,6 @@ func New(h *feature.Host) *Service {
 			Tag:    "volume-location",
 			Noun:   "moved volume",
 			List:   "piccolo volume ls",
-			Format: format,
 			Limit:  maxLocations,
 			Full:   "remove old copies with `piccolo volume rm`",
 		}),
@@ -94,7 +91,6 @@ func New(h *feature.Host) *Service {
 			Tag:    "volume-hold",
 			Noun:   "volume operation",
 			List:   "piccolo volume ls",
-			Format: format,
 			Limit:  maxHolds,
 			Full:   "try again later",
 		}),

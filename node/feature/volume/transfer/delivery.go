@@ -70,7 +70,7 @@ type Comparison struct {
 	Changed   tree.Tree `json:"changed,omitempty"`
 	Conflicts tree.Tree `json:"conflicts,omitempty"`
 	// Of the files that the project no longer has, Removed counts those that the user removes, and Left those that stay
-	// without the user's decision. A node of format 4 removes them all, and lists them in Changed.
+	// without the user's decision.
 	Removed tree.Summary `json:"removed,omitzero"`
 	Left    tree.Summary `json:"left,omitzero"`
 	// Needless means that all the project's files were delivered before, and that nothing is to be removed.

@@ -136,7 +136,7 @@ func (n Node) Created(ctx context.Context, p Place) (int64, error) {
 	return r.Usage.Created, err
 }
 
-// OldCopies returns Usage.Kept of a place without reading its directories. A node of format 4 returns none.
+// OldCopies returns Usage.Kept of a place without reading its directories.
 func (n Node) OldCopies(ctx context.Context, p Place) ([]string, error) {
 	r, err := n.run(ctx, job{Do: doExists, Place: p}, nil, nil)
 	return r.Usage.Kept, err

@@ -16,7 +16,7 @@ import (
 )
 
 // oldCAs holds the certificates of the cluster's former CAs in DER, by fingerprint.
-var oldCAs = records.Kind{Prefix: "old-cas", Tag: "old-ca", Noun: "former CA", Format: 3}
+var oldCAs = records.Kind{Prefix: "old-cas", Tag: "old-ca", Noun: "former CA"}
 
 // RetireCA records a replaced CA in a store that no master runs on, so that its backups can still be verified.
 func RetireCA(ctx context.Context, st *store.Member, ca *x509.Certificate) error {

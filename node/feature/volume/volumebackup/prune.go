@@ -12,7 +12,6 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/topology"
 )
 
 // Pruned is the outcome of Prune.
@@ -205,7 +204,7 @@ func runPrune(ctx context.Context, c op.Doer, f pruneFlags) (op.Output, error) {
 	question := "Delete the backups of " + f.Name + " that are older than its present `keep`"
 	if f.Deleted {
 		question += ", and those of deleted volumes of that name"
-		if f.Shared || !sparesSharedDisks(ctx, c) {
+		if f.Shared {
 			question += ", including the other volumes on their deleted disks"
 		}
 	}
@@ -219,10 +218,4 @@ func runPrune(ctx context.Context, c op.Doer, f pruneFlags) (op.Output, error) {
 			"To delete them too, add --shared.", strings.Join(done.SharedWith, ", "))
 	}
 	return op.Output{Value: done, Text: text}, err
-}
-
-// sparesSharedDisks reports whether the cluster is known to require PruneRequest.Shared, which format 4 does not.
-func sparesSharedDisks(ctx context.Context, c op.Doer) bool {
-	nodes, err := api.ListNodes.Call(ctx, c, op.None{})
-	return err == nil && topology.Understood(nodes, 5, "--shared") == nil
 }

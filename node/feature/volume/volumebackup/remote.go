@@ -115,7 +115,7 @@ func (r remote) Delete(ctx context.Context, name string) error {
 }
 
 func (r remote) Warning(ctx context.Context) string {
-	text, _ := r.call(ctx, "warning", "", nil) // a node of format 2 lacks this method
+	text, _ := r.call(ctx, "warning", "", nil) // the warning is optional
 	return fmt.Sprintf("%.1000s", text)
 }
 

@@ -42,7 +42,6 @@ func Serve(h *feature.Host, places *place.Service, disks ...records.Input) *Serv
 		Tag:       "backup-target",
 		Noun:      "backup target",
 		List:      "piccolo backup target ls",
-		Format:    2,
 		Limit:     maxTargets,
 		Unplanned: true,
 	})

@@ -14,9 +14,6 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// oldestFormat is the lowest format that can run in the same cluster as this version.
-const oldestFormat = 0
-
 // Files maps slash-separated paths to file contents.
 type Files map[string][]byte
 
@@ -69,7 +66,7 @@ func NewManifest(root, version string, committed time.Time) (release.Manifest, e
 		Version:      version,
 		Time:         committed.UTC().Truncate(time.Second),
 		Format:       topology.Format,
-		OldestFormat: oldestFormat,
+		OldestFormat: topology.OldestFormat,
 		Store:        string(store[1]),
 		Tarballs:     map[string]release.Tarball{},
 	}, nil

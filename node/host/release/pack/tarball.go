@@ -64,7 +64,11 @@ func Repack(from, dir string) (*release.Set, error) {
 			break
 		}
 	}
-	m := release.Manifest{Format: topology.Format, OldestFormat: oldestFormat, Tarballs: map[string]release.Tarball{}}
+	m := release.Manifest{
+		Format:       topology.Format,
+		OldestFormat: topology.OldestFormat,
+		Tarballs:     map[string]release.Tarball{},
+	}
 	arch := ""
 	seconds := int64(0)
 	if err == nil {

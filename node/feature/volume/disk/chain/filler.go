@@ -57,17 +57,6 @@ func (l *Log) trim() error {
 	return l.sync()
 }
 
-// Trim is like Sync, but leaves no filler. Call it when no more frames are expected: format 3 takes filler for a torn
-// frame, and compares its image with the writer's.
-func (l *Log) Trim() error {
-	l.appending.Lock()
-	defer l.appending.Unlock()
-	if err := l.trim(); err != nil {
-		return l.rewindAfter(err)
-	}
-	return nil
-}
-
 // unwritten reports whether a part of the frame from start to end is still filler, so that it was never synced.
 func unwritten(segment []byte, start, end int) bool {
 	const enough = 8 // fewer bytes could be the frame's own

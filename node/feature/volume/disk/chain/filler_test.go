@@ -105,15 +105,12 @@ func TestPowerCutWhileOverwritingIsNotDamage(t *testing.T) {
 		c.must(err)
 		c.want(image, at.Seq)
 	}
-	for i := range 30 {
+	for range 30 {
 		for range c.random.IntN(3) {
 			c.add(1+c.random.IntN(3), c.random.IntN(2) == 0)
 		}
-		if c.add(1+c.random.IntN(4), true); i%20 == 19 {
-			c.must(c.Trim())
-		} else {
-			c.must(c.Sync())
-		}
+		c.add(1+c.random.IntN(4), true)
+		c.must(c.Sync())
 	}
 }
 
@@ -141,7 +138,6 @@ func TestDamageBeforeFillerIsReported(t *testing.T) {
 	}
 }
 
-// Every release reads a segment up to its size.
 func TestOnlyAGrowingSegmentHasFiller(t *testing.T) {
 	c := newCard(t)
 	onlyFrames := func(n uint64) {
@@ -159,9 +155,6 @@ func TestOnlyAGrowingSegmentHasFiller(t *testing.T) {
 	c.commit(MaxBlocks)
 	c.commit(1)
 	onlyFrames(0)
-	c.must(c.Trim())
-	onlyFrames(1)
-	c.commit(1)
 	c.powerCut()
 	onlyFrames(1)
 	if at := c.apply(); at.Seq != c.seq || c.Found() != Intact {

@@ -42,7 +42,7 @@ func (l *link) reconcile(s *session) error {
 		l.d.news.Wait()
 	}
 	l.d.mu.Unlock()
-	for c.at.Repairs && sleep(s.ctx, l.compareAt-machine.Uptime()) {
+	for sleep(s.ctx, l.compareAt-machine.Uptime()) {
 		if err := c.verify(); err != nil {
 			return err
 		}
@@ -58,7 +58,7 @@ func (c *scan) catchUp(at position) error {
 	}
 	since, known := c.w.since(at.Run, at.Seq)
 	known = known && since <= c.seen && !at.Compare
-	if at.Repairs && !at.Compare {
+	if !at.Compare {
 		c.by = kindCompareSums
 	}
 	for offset := int64(0); offset < c.s.size; offset += chunkSize {
@@ -188,7 +188,7 @@ func (c *scan) pull(offset int64, theirs digest) error {
 func (c *scan) keep() {
 	c.d.mu.Lock()
 	defer c.d.mu.Unlock()
-	if c.session == c.s && c.at.Repairs && !c.kept {
+	if c.session == c.s && !c.kept {
 		c.put(message{kind: kindKeep, offset: c.d.stored.lostAt()})
 		c.kept = true
 	}

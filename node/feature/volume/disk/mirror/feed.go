@@ -97,7 +97,7 @@ func (f *feed) serve() error {
 	close(f.filled)
 	f.filling.Unlock()
 	pipeline.Wait()
-	f.check(f.d.log.Trim())
+	f.check(f.d.log.Sync())
 	if f.check(f.apply(true)) {
 		return nil
 	}
@@ -171,7 +171,7 @@ func (f *feed) prepare() (at position, err error) {
 	}
 	at.Cursor = f.cursor
 	at.CursorSeq = f.cursorSeq
-	if !f.direct && (f.hello.Repairs || !at.Compare) {
+	if !f.direct {
 		end := log.End()
 		at.Epoch = end.Epoch
 		at.Run = end.Run

@@ -78,9 +78,8 @@ type session struct {
 
 	// Disk.mu guards the rest.
 	queue []byte
-	// greeted means that the copy has sent its position, repairs is that position's Repairs, and holds
-	// that it has a ticket.
-	greeted, repairs, holds bool
+	// greeted means that the copy has sent its position, and holds that it has a ticket.
+	greeted, holds bool
 	// cursor is the progress of the catch-up. Writes before it are forwarded, and it has yet to reach the others.
 	cursor int64
 	// mark is the kind of mark that must follow the queue, or 0. sent and ticket belong to the last one.
@@ -314,7 +313,6 @@ func (l *link) receive(s *session, conn net.Conn) error {
 		case m.kind == kindPosition && len(s.position) == 0 && json.Unmarshal(m.data, &at) == nil:
 			l.d.set(func() {
 				s.greeted = true
-				s.repairs = at.Repairs
 				s.holds = at.Holds != 0
 			})
 			s.position <- at

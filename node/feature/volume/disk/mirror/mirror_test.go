@@ -207,12 +207,6 @@ func TestFillerIsNotTakenForDamage(t *testing.T) {
 	c.withoutMaster()
 	c.fill(c.writer(), 0, blockSize)
 	end := c.disk("b").Log().End()
-	if c.must(b.stop()); filler(end.Position) != 0 {
-		t.Error("a clean stop has left filler, which format 3 takes for a torn frame")
-	}
-	b.start()
-	c.fill(c.writer(), 0, blockSize)
-	end = c.disk("b").Log().End()
 	a.isolated.Store(true)
 	if b.unplug(); filler(end.Position) == 0 {
 		t.Fatal("a small commit was appended")

@@ -39,7 +39,6 @@ const (
 	kindRefused  // text: why the copy does not accept this writer
 	kindFailed   // text: why the copy cannot continue
 
-	// These are used only if the copy's position has Repairs.
 	kindCompareSums // like kindCompare, for the digests of the sums
 	kindFetch       // the writer asks for the chunk at offset
 	kindChunk       // the answer
@@ -65,7 +64,7 @@ type hello struct {
 	Run     uint64 `json:"run"`
 	Seq     uint64 `json:"seq"`
 	Size    int64  `json:"size"`
-	// Repairs means that the writer understands position.Compare.
+	// Repairs is always set. A copy of 1.0 reads it, and only a writer of format 2 omits it.
 	Repairs bool `json:"repairs,omitempty"`
 	// Acked is the last write that the copy has acknowledged in this run, or 0. Until Behind ago,
 	// there was no later one.
@@ -85,7 +84,7 @@ type position struct {
 	// Holds is the copy's ticket, unless its log is in doubt. Compare asks for a catch-up that reads both images.
 	Holds   uint64 `json:"holds,omitempty"`
 	Compare bool   `json:"compare,omitempty"`
-	// Repairs means that the copy understands the messages of format 3.
+	// Repairs is always set, because a writer of 1.0 reads it.
 	Repairs bool `json:"repairs,omitempty"`
 }
 
@@ -172,7 +171,7 @@ func (p *parser) hello() (h hello, err error) {
 		return h, err
 	case m.kind != kindHello || json.Unmarshal(m.data, &h) != nil:
 		return h, fmt.Errorf("%w: invalid hello", errProtocol)
-	case h.Version != protocolVersion:
+	case h.Version != protocolVersion || !h.Repairs:
 		return h, fmt.Errorf("unsupported protocol version %d: upgrade Piccolo on both nodes", h.Version)
 	case h.Run == 0 || h.Size <= 0 || h.Size > maxSize || h.Size%chunkSize != 0:
 		return h, fmt.Errorf("%w: invalid run or size", errProtocol)

@@ -165,9 +165,6 @@ type Status struct {
 	// Failed means that the writer cannot serve the disk, because its image is missing or returns errors. The masters
 	// then fail over as if the node were lost.
 	Failed bool `json:"failed,omitempty"`
-	// Damaged lists the copies whose image differed from the writer's in the last weekly comparison. Only
-	// writers of format 2 set it.
-	Damaged []string `json:"damaged,omitempty"`
 	// While the disk is mounted, Dirs lists the requested directories that exist, and Capacity is the Size that its
 	// file system has been grown to. NearlyFull is set from 80% of the blocks or inodes, and cleared below 75%.
 	Dirs       []string `json:"dirs,omitempty"`
