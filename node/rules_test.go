@@ -27,7 +27,7 @@ var base = []string{"topology", "store", "gossip", "podman", "readiness"}
 // layers lists the layers of node/ from top to bottom. A package may import only
 // its own layer, later layers and base. The layer "node" is that package alone.
 var layers = []string{
-	"node/cli", "node", "node/config", "node/backup", "node/daemon", "node/feature", "node/network", "node/cluster",
+	"node/cli", "node", "node/daemon", "node/feature", "node/network", "node/cluster",
 	"node/master", "node/api", "node/agent", "node/pki", "node/auth", "node/alerting", "node/host", "node/workload",
 }
 
@@ -96,7 +96,7 @@ var built = []string{"bin", "dist", ".lab", "bench.json"}
 
 const (
 	maxLines   = 800 // per file
-	maxEntries = 17  // in node/, including two deprecated alias packages
+	maxEntries = 15  // in node/
 )
 
 // source is one Go file of the module.

@@ -257,7 +257,7 @@ func TestJoinWaitsForBusyPodman(t *testing.T) {
 				}
 			}
 			var reported, refused []string
-			for _, r := range c.RunJoin(t.Context(), func(checks []string) { reported = append(reported, checks...) }).Blocking() {
+			for _, r := range c.RunPatiently(t.Context(), GateJoin, func(checks []string) { reported = append(reported, checks...) }).Blocking() {
 				refused = append(refused, r.Check)
 			}
 			if took := time.Since(began); !slices.Equal(refused, tc.refused) || !slices.Equal(reported, tc.reported) || took > tc.within {
@@ -362,7 +362,7 @@ func TestBusyBoardWithCNI(t *testing.T) {
 		if res := find(t, c.Run(t.Context(), GateJoin), "podman_network"); res.Severity != SeverityError || !strings.HasPrefix(res.Mend, "the board is busy") {
 			t.Errorf("while it is busy: %+v", res)
 		}
-		if res := find(t, c.RunJoin(t.Context(), func([]string) {}), "podman_network"); res.Severity != SeverityError || !strings.Contains(res.Found, "CNI") {
+		if res := find(t, c.RunPatiently(t.Context(), GateJoin, func([]string) {}), "podman_network"); res.Severity != SeverityError || !strings.Contains(res.Found, "CNI") {
 			t.Errorf("in the end: %+v", res)
 		}
 	})

@@ -176,11 +176,6 @@ func (c *Checker) Run(ctx context.Context, gate Gate) Report {
 	return report
 }
 
-// RunJoin calls RunPatiently for GateJoin.
-func (c *Checker) RunJoin(ctx context.Context, waiting func(checks []string)) Report {
-	return c.RunPatiently(ctx, GateJoin, waiting)
-}
-
 // RunPatiently runs a gate and retries for up to joinTimeout while all its errors are timeouts, because the board may
 // be busy. It calls waiting before the first retry, with the names of the checks that timed out.
 func (c *Checker) RunPatiently(ctx context.Context, gate Gate, waiting func(checks []string)) Report {

@@ -313,7 +313,7 @@ func TestSilencesDelayOnlyMatchingAlerts(t *testing.T) {
 
 func TestInvalidStoredRuleFailsAlone(t *testing.T) {
 	e, err := NewEvaluator([]Rule{{Name: "bad", When: `any(nodes, .name matches "(a{100}b{100}){10}(c{1000})(d{1000})(e{1000})")`}, {Name: "good", When: "true", For: new(topology.Duration)}})
-	due := e.Evaluate(Facts{}, nil, at(0))
+	due := e.Evaluate(FactsOf(nil, nil, nil, nil), nil, at(0))
 	if err == nil || len(due) != 2 || !strings.HasPrefix(due[0].Message, "cannot evaluate rule bad") || due[1].Message != "good" {
 		t.Errorf("got %+v, %v", due, err)
 	}

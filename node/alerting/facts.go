@@ -9,33 +9,21 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-type (
-	// Facts is the environment of a rule's expressions. An unknown metric is NaN, so that threshold comparisons are
-	// false.
-	Facts = rule.Cluster
-	// Node is a node as seen by rules.
-	Node = rule.Node
-	// App is an app as seen by rules.
-	App = rule.App
-	// Instance is an instance as seen by rules.
-	Instance = rule.Instance
-)
-
-// FactsOf converts the cluster state to Facts. stats is keyed by container ID, and is nil if usage was not collected.
+// FactsOf converts the cluster state for rules. stats is keyed by container ID, and is nil if usage was not collected.
 func FactsOf(
 	nodes []topology.Node,
 	apps []workload.AppStatus,
 	instances []workload.InstanceStatus,
 	stats map[string]workload.ContainerStats,
-) Facts {
-	var f Facts
+) rule.Cluster {
+	var f rule.Cluster
 	nan := math.NaN()
 	lost := map[string]bool{}
 	for _, n := range nodes {
 		if n.Status == topology.StatusPending || n.Status == topology.StatusTerminating {
 			continue
 		}
-		out := Node{
+		out := rule.Node{
 			ID: n.ID, Name: n.Name, Role: string(n.Role), Status: string(n.Status), Labels: n.Labels, Lost: n.Lost(),
 			CPU: nan, Load: nan, Memory: nan, MemoryAvailable: nan, Disk: nan, Temperature: nan, Flash: nan,
 		}
@@ -55,10 +43,10 @@ func FactsOf(
 	}
 	for _, a := range apps {
 		wanted, good := a.Counts()
-		f.Apps = append(f.Apps, App{Name: a.Name, State: string(a.State), Wanted: wanted, Good: good})
+		f.Apps = append(f.Apps, rule.App{Name: a.Name, State: string(a.State), Wanted: wanted, Good: good})
 	}
 	for _, i := range instances {
-		out := Instance{
+		out := rule.Instance{
 			Slot:     i.Slot,
 			NodeID:   i.Node,
 			App:      i.App,
@@ -82,7 +70,7 @@ func FactsOf(
 	return f
 }
 
-// SecretsOf converts secrets to Facts.Secrets. It omits the secrets that only earlier revisions of an app use.
+// SecretsOf converts secrets for rules. It omits the secrets that only earlier revisions of an app use.
 func SecretsOf(secrets []workload.File, now time.Time) (out []rule.Secret) {
 	for _, s := range secrets {
 		if s.App == "" || len(s.UsedBy) > 0 {
@@ -101,7 +89,7 @@ type subject struct {
 }
 
 // subjects returns the elements of the named list, or the cluster if list is empty.
-func subjects(f Facts, list string) []subject {
+func subjects(f rule.Cluster, list string) []subject {
 	switch list {
 	case "nodes":
 		return asSubjects(f.Nodes)
@@ -112,17 +100,17 @@ func subjects(f Facts, list string) []subject {
 	case "secrets":
 		return asSubjects(f.Secrets)
 	}
-	return asSubjects([]Facts{f})
+	return asSubjects([]rule.Cluster{f})
 }
 
 func asSubjects[T any](facts []T) (out []subject) {
 	for _, fact := range facts {
 		switch x := any(fact).(type) {
-		case Node:
+		case rule.Node:
 			out = append(out, subject{fact: x, key: x.ID, name: x.Name, node: x.ID, unknown: math.IsNaN(x.CPU)})
-		case App:
+		case rule.App:
 			out = append(out, subject{fact: x, key: x.Name, name: "app " + x.Name, app: x.Name})
-		case Instance:
+		case rule.Instance:
 			name := x.App + "/" + x.Service + "-" + x.Slot
 			if x.Slot == x.NodeID { // a service with one instance per node
 				name = x.App + "/" + x.Service + " on " + x.Node
@@ -131,7 +119,7 @@ func asSubjects[T any](facts []T) (out []subject) {
 			out = append(out, subject{fact: x, key: key, name: name, node: x.NodeID, app: x.App, unknown: x.NoData})
 		case rule.Secret:
 			out = append(out, subject{fact: x, key: x.Name, name: "secret " + x.Name})
-		case Facts: // unknown until a newly started master has usage from all live nodes
+		case rule.Cluster: // unknown until a newly started master has usage from all live nodes
 			out = append(out, subject{fact: x, unknown: x.Unheard()})
 		}
 	}

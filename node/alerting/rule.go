@@ -66,7 +66,7 @@ func (r Rule) compile(place string) (c compiled, err error) {
 }
 
 // matches returns the subjects for which q is true: elements of its list, or the cluster.
-func matches(q rule.Query, f Facts) ([]subject, error) {
+func matches(q rule.Query, f rule.Cluster) ([]subject, error) {
 	found, err := q.Run(f)
 	return asSubjects(found), err
 }
@@ -103,7 +103,7 @@ func (e *Evaluator) NeedsStats() bool {
 
 // Evaluate returns the rule alerts that should be active now, given those that are already active. Active
 // alerts keep their message and stay active while their subject's metrics are unknown.
-func (e *Evaluator) Evaluate(f Facts, active []workload.Alert, now time.Time) (due []workload.Alert) {
+func (e *Evaluator) Evaluate(f rule.Cluster, active []workload.Alert, now time.Time) (due []workload.Alert) {
 	delays := map[string]rule.Delay{}
 	e.start = cmp.Or(e.start, now)
 	for _, r := range e.rules {
@@ -149,7 +149,7 @@ func (e *Evaluator) Evaluate(f Facts, active []workload.Alert, now time.Time) (d
 }
 
 // ends reports whether an active alert of the rule is resolved.
-func (r compiled) ends(a workload.Alert, f Facts, holds, cleared []subject) bool {
+func (r compiled) ends(a workload.Alert, f rule.Cluster, holds, cleared []subject) bool {
 	isIt := func(s subject) bool { return r.id(s) == a.ID }
 	all := subjects(f, r.when.List)
 	i := slices.IndexFunc(all, isIt)

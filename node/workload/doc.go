@@ -22,6 +22,5 @@
 //   - [metrics]: metrics endpoints and usage history.
 //   - [keptproject]: the files that an app was deployed from.
 //
-// Their released names remain here, in aliases.go. Child clusters and health scores cannot move, because they use this
-// package's types and their aliases would form an import cycle. Put a new job in a subpackage.
+// Put a new job in a subpackage.
 package workload

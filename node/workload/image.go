@@ -79,12 +79,12 @@ func (i Image) Architectures() []string {
 
 // PullsWith reports whether any instance in the plan pulls its image from the registry that the secret is for. The
 // registries function returns the registries of an image.
-func (p Plan) PullsWith(secret string, registries func(ImageRef) []string) bool {
+func (p Plan) PullsWith(secret string, registries func(imageref.Ref) []string) bool {
 	return slices.ContainsFunc(p.Instances, func(i Instance) bool {
 		return slices.ContainsFunc(i.Spec.Images(), func(image string) bool {
 			r, err := imageref.Parse(image)
 			usesSecret := func(host string) bool { return imageref.RegistrySecret(host) == secret }
-			return err == nil && slices.ContainsFunc(registries(ImageRef(r)), usesSecret)
+			return err == nil && slices.ContainsFunc(registries(r), usesSecret)
 		})
 	})
 }

@@ -1,6 +1,10 @@
 package workload
 
-import "testing"
+import (
+	"testing"
+
+	"piccolo.io/piccolo/node/workload/imageref"
+)
 
 func TestImageReferencesAreValidatedAndNormalized(t *testing.T) {
 	t.Parallel()
@@ -12,7 +16,7 @@ func TestImageReferencesAreValidatedAndNormalized(t *testing.T) {
 		"app@" + d: "app|docker.io", "app:1@" + d: "app:1|docker.io", "localhost:5000/app:1": "localhost:5000/app:1|localhost:5000",
 		"": "", "app:": "", ":1": "", "app@sha256:1": "", "a b": "", "app:1@": "", "-app": "", "x/../y": "", "app:a/b@c": "",
 	} {
-		r, err := ParseImageRef(text)
+		r, err := imageref.Parse(text)
 		got := r.Tagged() + "|" + r.Host()
 		if (err != nil) != (want == "") || err == nil && got != want {
 			t.Errorf("%q: got %q, %v, want %q (empty means an error)", text, got, err, want)
@@ -22,19 +26,19 @@ func TestImageReferencesAreValidatedAndNormalized(t *testing.T) {
 		"app:1": "app:1", "app:1@" + d: "piccolo.internal/app:1-0123456789ab", "app@" + d: "piccolo.internal/app:0123456789ab",
 		"10.0.0.5:5000/App/x:1@" + d: "10.0.0.5:5000/App/x:1@" + d, "10.0.0.5:5000/app:1@" + d: "piccolo.internal/10.0.0.5_5000/app:1-0123456789ab",
 	} {
-		if got := LocalImage(ref); got != want {
+		if got := imageref.Local(ref); got != want {
 			t.Errorf("local name of %s = %s, want %s", ref, got, want)
 		}
 	}
-	if RegistrySecret("10.0.0.5:5000") != "registry-10.0.0.5_5000" || ValidateFileName(RegistrySecret("10.0.0.5:5000")) != nil {
-		t.Errorf("secret name = %q, want the valid name registry-10.0.0.5_5000", RegistrySecret("10.0.0.5:5000"))
+	if imageref.RegistrySecret("10.0.0.5:5000") != "registry-10.0.0.5_5000" || ValidateFileName(imageref.RegistrySecret("10.0.0.5:5000")) != nil {
+		t.Errorf("secret name = %q, want the valid name registry-10.0.0.5_5000", imageref.RegistrySecret("10.0.0.5:5000"))
 	}
 }
 
 func TestPlanNeedsOnlyItsRegistriesSecrets(t *testing.T) {
 	t.Parallel()
 	p := Plan{Instances: []Instance{{Spec: ContainerSpec{Image: "ghcr.io/x/y:1"}}, {Spec: ContainerSpec{Image: "redis:7"}}}}
-	registries := func(r ImageRef) []string {
+	registries := func(r imageref.Ref) []string {
 		if r.Host() == "ghcr.io" {
 			return []string{"mirror.lan:5000", "ghcr.io"}
 		}

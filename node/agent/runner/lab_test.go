@@ -52,12 +52,10 @@ func newBench(t *testing.T, root string) *bench {
 
 func (b *bench) start() (stop func()) {
 	var err error
-	// The extra level lets the checker's Healthcheck hide the engine's deprecated one.
-	type nested struct{ *podman.Engine }
 	containers := struct {
-		nested
+		*podman.Engine
 		*podman.HealthChecker
-	}{nested{b.engine}, podman.NewHealthChecker(podman.HealthOptions{Dir: b.t.TempDir(), Exec: b.engine.Exec})}
+	}{b.engine, podman.NewHealthChecker(podman.HealthOptions{Dir: b.t.TempDir(), Exec: b.engine.Exec})}
 	b.Runner, err = New(testOptions(b.t, containers))
 	if err != nil {
 		b.t.Fatal(err)

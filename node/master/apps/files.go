@@ -12,7 +12,6 @@ import (
 	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -217,8 +216,7 @@ func (m *Manager) FileFor(
 	config, _ := m.opts.Config()
 	secret := kind == workload.KindSecret
 	pulled := workload.Plan{Instances: slices.Concat(plan.Value.Instances, plan.Value.Standby)}
-	registries := func(r workload.ImageRef) []string { return m.opts.Registries(imageref.Ref(r)) }
-	used := secret && (pulled.PullsWith(name, registries) || config.Logs.Uses(name))
+	used := secret && (pulled.PullsWith(name, m.opts.Registries) || config.Logs.Uses(name))
 	named := func(u workload.SecretUse) bool { return u.Name == name }
 	usesFile := func(i workload.Instance) bool {
 		forBroker := i.BrokerSecret == name && name != ""

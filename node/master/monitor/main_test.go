@@ -186,7 +186,7 @@ func (c *cluster) alerted() bool {
 	return len(c.alerts) > 0
 }
 
-// Reach is of the mesh, as Hail and Links.
+// Reach is of the mesh, as PingOnce and Links.
 func (c *cluster) Reach(ctx context.Context, id string, at netip.AddrPort) error {
 	c.mu.Lock()
 	c.asked[id]++
