@@ -142,7 +142,7 @@ test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the long lab tests, th
 		'chaos: make --no-print-directory chaos MINUTES=30' \
 		'chaos-data: make --no-print-directory chaos-data FAULTS=1000' \
 		'chaos-life: make --no-print-directory chaos-life OPERATIONS=300 FROM=c40c538f' \
-		'two releases: bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo 0bffca2) -traffic=false -for 5m'
+		'two releases: bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo c40c538f) -traffic=false -for 5m'
 
 lint: lint-tools ## Run gofmt, go vet, staticcheck, shellcheck and the portability and API checks
 	@test -z "$$(gofmt -l . | tee /dev/stderr)" || { echo "gofmt: run gofmt -w on the files above"; exit 1; }

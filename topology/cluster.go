@@ -257,7 +257,31 @@ const Format = 6
 // of all earlier formats still opens.
 const OldestFormat = 5
 
-// ErrOutdated matches any [OutdatedError].
+// Compatible returns an error that matches ErrOutdated if a node or cluster of the given format is too old to work with
+// this binary.
+//
+// Pass only a format that the program itself has just reported. After an installation by hand, a node's record keeps
+// the former format until the node attaches.
+func Compatible(who string, format int) error {
+	if format >= OldestFormat {
+		return nil
+	}
+	return tooOldError(who)
+}
+
+// tooOldError names a node or cluster whose format is below OldestFormat.
+type tooOldError string
+
+// InstallByHand is the remedy for a node whose format is below OldestFormat.
+const InstallByHand = "stop piccolo on every such node, install this release there with install.sh, and start it again"
+
+func (e tooOldError) Error() string {
+	return "piccolo on " + string(e) + " is older than version 1.0, which this release requires"
+}
+func (e tooOldError) Hint() string         { return InstallByHand }
+func (e tooOldError) Is(target error) bool { return target == ErrOutdated }
+
+// ErrOutdated matches any [OutdatedError], and the errors of Compatible.
 var ErrOutdated = errors.New("not supported by an older version of piccolo")
 
 // OutdatedError lists the nodes whose version of piccolo is too old for a feature.

@@ -89,7 +89,7 @@ const (
 	// ReasonHeartbeatMissed means that the node missed three consecutive heartbeats.
 	ReasonHeartbeatMissed Reason = "HeartbeatMissed"
 	// ReasonMemoryPressure, ReasonDiskPressure and ReasonCPUPressure are raised by a node that is low on the resource.
-	// Only nodes running the first release raise ReasonCPUPressure.
+	// Only records of format 0 have ReasonCPUPressure.
 	ReasonMemoryPressure Reason = "MemoryPressure"
 	ReasonDiskPressure   Reason = "DiskPressure"
 	ReasonCPUPressure    Reason = "CPUPressure"

@@ -67,9 +67,8 @@ func (a *Agent) saveExitRecord(name string, ids []string) {
 	a.exitRecords.kept[name] = ids
 }
 
-// anonymousName is the cache entry that holds the runner.Anonymous. Format 3 kept the names by slot and target in
-// formerAnonymousName, and deletes the volumes there whose slot has left.
-const anonymousName, formerAnonymousName = "anonymous-volumes", "anonymous"
+// anonymousName is the cache entry that holds the runner.Anonymous.
+const anonymousName = "anonymous-volumes"
 
 func (a *Agent) loadAnonymous() runner.Anonymous {
 	kept, err := cache.Load[runner.Anonymous](a.opts.Cache, anonymousName)
@@ -77,21 +76,7 @@ func (a *Agent) loadAnonymous() runner.Anonymous {
 		a.opts.Logger.Warn("cannot read the names of anonymous volumes; rebuilding the list from the containers",
 			"error", err)
 	}
-	list := kept.Value
-	former, _ := cache.Load[map[string]map[string]string](a.opts.Cache, formerAnonymousName) // usually missing
-	for slot, names := range former.Value {
-		for target, name := range names {
-			for i, v := range list { // from before a rollback to format 3
-				if v.Slot == slot && v.Target == target && v.Name != name && !v.Old() {
-					list[i].Left = a.opts.Now()
-				}
-			}
-			if list.Index(name) < 0 {
-				list = append(list, runner.AnonymousVolume{Name: name, Slot: slot, Target: target})
-			}
-		}
-	}
-	return list
+	return a.withFormerAnonymous(kept.Value)
 }
 
 func (a *Agent) saveAnonymous(volumes runner.Anonymous) error {

@@ -120,15 +120,8 @@ func (s *Service) listAudit(ctx context.Context, _ auth.Principal, q AuditQuery)
 	}
 	all, err := s.Audit.Entries(ctx)
 	all = slices.DeleteFunc(all, func(e auth.AuditEntry) bool {
-		user := q.User == "" || e.User == q.User || e.Principal == q.User
-		app := q.App == "" || e.App == q.App
-		if e.Sequence == 0 && e.User == "" { // format 0 has neither field
-			user = user || e.Principal == "admin "+q.User
-			if !user && q.User == "root" {
-				user = e.Principal == auth.Local("", topology.RoleMaster).String()
-			}
-			app = app || e.Action == string(auth.AppsWrite) && e.Resource == q.App
-		}
+		user := q.User == "" || e.User == q.User || e.Principal == q.User || legacyByUser(e, q.User)
+		app := q.App == "" || e.App == q.App || legacyOfApp(e, q.App)
 		return !user || !app || e.At.Before(q.Since)
 	})
 	return all[max(0, len(all)-cmp.Or(q.Limit, len(all))):], err

@@ -4,10 +4,11 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
+	"piccolo.io/piccolo/topology"
 	"strings"
 )
 
-// This file reads the wording of formats 0 to 2, whose records have no codes or marks.
+// This file reads the records of formats 0 to 2, which have no codes or marks.
 
 // LastOutput precedes a container's output at the end of an app's alert or event. Viewers get only the text before it.
 const LastOutput = "; last output: "
@@ -46,4 +47,18 @@ func legacySubject(e Event) (app string, output bool) {
 		return "", false
 	}
 	return strings.TrimSuffix(words[1], ":"), words[2] == "said:"
+}
+
+// isLegacyEntry reports whether format 0 wrote an audit entry. Such an entry has no User and no App.
+func isLegacyEntry(e auth.AuditEntry) bool { return e.Sequence == 0 && e.User == "" }
+
+// legacyByUser reports whether an audit entry of format 0 is from a user.
+func legacyByUser(e auth.AuditEntry, user string) bool {
+	byRoot := user == "root" && e.Principal == auth.Local("", topology.RoleMaster).String()
+	return isLegacyEntry(e) && (byRoot || e.Principal == "admin "+user)
+}
+
+// legacyOfApp reports whether an audit entry of format 0 is about an app.
+func legacyOfApp(e auth.AuditEntry, app string) bool {
+	return isLegacyEntry(e) && e.Action == string(auth.AppsWrite) && e.Resource == app
 }

@@ -41,22 +41,8 @@ type StatusProblem struct {
 	Since time.Time `json:"since,omitzero"`
 }
 
-// Summary returns the status's Overview. Nodes before format 5 send none, so their lists are used as they are.
-func (st Status) Summary() Overview {
-	if st.Overview != nil {
-		return *st.Overview
-	}
-	o := Overview{Advice: st.Advice}
-	for _, outage := range st.Down {
-		if !slices.ContainsFunc(st.Alerts, func(a workload.Alert) bool { return a.Message == outage }) {
-			o.Problems = append(o.Problems, StatusProblem{Severity: workload.SeverityError, Message: outage})
-		}
-	}
-	for _, a := range st.Alerts {
-		o.Problems = append(o.Problems, problemOf(a))
-	}
-	return o
-}
+// Summary returns the status's Overview, or an empty one.
+func (st Status) Summary() Overview { return *cmp.Or(st.Overview, &Overview{}) }
 
 func problemOf(a workload.Alert) StatusProblem {
 	p := StatusProblem{

@@ -71,7 +71,7 @@ type KeyRecord struct {
 	Token APIRecord `json:"token"`
 	// Rights is nil for a user's key, which has the rights of the user named in Token and is removed with that user.
 	Rights *Rights `json:"rights,omitempty"`
-	// LastUsed is the time of Token.LastUse. Masters before format 5 read and write only this field.
+	// LastUsed is the time of Token.LastUse. Records from before format 5 have only this field.
 	LastUsed time.Time `json:"last_used,omitzero"`
 }
 

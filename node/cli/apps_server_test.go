@@ -27,6 +27,9 @@ func (f *fakeServer) appStatuses() []workload.AppStatus {
 			Services: web(2), Since: f.past(3 * time.Minute), CreatedAt: f.past(10 * time.Minute), By: "admin:anna"},
 		{Name: "shop", Revision: 2, Running: 2, State: shop, Services: web(2), Since: f.past(3 * time.Minute), CreatedAt: f.past(3 * time.Hour), By: "local"},
 	}
+	for i := range list {
+		list[i].Verdict, _ = list[i].Judge(nil, time.Now())
+	}
 	if f.single {
 		list = list[1:]
 	}
@@ -77,7 +80,7 @@ func (f *fakeServer) appRoutes(mux *http.ServeMux) {
 	mine("GET /api/v1/apps", func(*http.Request, workload.AppStatus) (any, *api.Error) { return f.appStatuses(), nil })
 	mine("GET /api/v1/apps/{app}", func(_ *http.Request, s workload.AppStatus) (any, *api.Error) {
 		if f.deploying {
-			s.State = workload.AppDeploying
+			s.State, s.Verdict = workload.AppDeploying, workload.VerdictPending
 		}
 		d := api.AppDetail{AppStatus: s, Instances: f.instances(s.Name)}
 		if s.Name == "shop" {
@@ -100,7 +103,7 @@ func (f *fakeServer) appRoutes(mux *http.ServeMux) {
 		f.write(w, http.StatusOK, "application/json", []string{})
 	})
 	mine("GET /api/v1/apps/{app}/project", func(*http.Request, workload.AppStatus) (any, *api.Error) {
-		return nil, api.NotFoundf("no such route") // as a master of format 4 responds
+		return nil, api.NotFoundf("the app has no project")
 	})
 	mine("PUT /api/v1/apps/{app}", f.putApp)
 	for _, change := range []string{"rollback", "scale", "restart", "stop", "start"} {
@@ -118,10 +121,7 @@ func (f *fakeServer) appRoutes(mux *http.ServeMux) {
 		}
 		f.write(w, http.StatusOK, "application/json", f.instances(r.URL.Query().Get("app")))
 	})
-	mine("GET /api/v1/volumes/copies", func(*http.Request, workload.AppStatus) (any, *api.Error) {
-		return nil, api.NotFoundf("no such route") // as an older master answers
-	})
-	mine("GET /api/v1/volumes", func(r *http.Request, _ workload.AppStatus) (any, *api.Error) {
+	mine("GET /api/v1/volumes/copies", func(r *http.Request, _ workload.AppStatus) (any, *api.Error) {
 		lost := f.past(10 * time.Minute)
 		list := []workload.KeptVolume{
 			{Name: "piccolo-shop-data", App: "shop", Volume: "data", Node: "n-000000000001", NodeName: "board-1", UsedBy: []string{"shop-db-1-0123abcd"}},

@@ -43,7 +43,7 @@ func TestDegradedNodeIsShown(t *testing.T) {
 
 // The hint for an unreachable registry must not blame the Compose file.
 func TestUnreachableRegistryHintBlamesTheNetwork(t *testing.T) {
-	st := workload.AppStatus{Name: "shop", State: workload.AppPaused, Reason: "web 1 on board2: BackOff: pull image nginx: the registry cannot be reached"}
+	st := workload.AppStatus{Name: "shop", State: workload.AppPaused, Verdict: workload.VerdictFailed, Reason: "web 1 on board2: BackOff: pull image nginx: the registry cannot be reached"}
 	err := appcmd.SettledError(api.AppDetail{AppStatus: st})
 	if hint := kit.Classify(err).Hint; !strings.Contains(hint, "network, its DNS") || strings.Contains(hint, "file") {
 		t.Errorf("the hint is %q", hint)
@@ -58,6 +58,7 @@ func TestFailedRestartIsNotReportedAsFailedRevision(t *testing.T) {
 		"revision 3 of app shop failed: no luck":                                        {State: workload.AppPaused},
 	} {
 		st.Name, st.Revision = "shop", 3
+		st.Verdict, _ = st.Judge(nil, time.Now())
 		st.SetWhy(workload.ReasonPullNoRegistry.Say("no luck"))
 		e := kit.Classify(appcmd.SettledError(api.AppDetail{AppStatus: st}))
 		if e.Message != want || !strings.Contains(e.Hint, "its DNS") || strings.HasSuffix(e.Hint, "restart it again") != (st.Running == 3) {
@@ -67,7 +68,7 @@ func TestFailedRestartIsNotReportedAsFailedRevision(t *testing.T) {
 }
 
 func TestFailedRevisionOfADegradedApp(t *testing.T) {
-	st := workload.AppStatus{Name: "shop", State: workload.AppDegraded, Revision: 3, Running: 2, Log: []string{"bad input"}}
+	st := workload.AppStatus{Name: "shop", State: workload.AppDegraded, Verdict: workload.VerdictRolledBack, Revision: 3, Running: 2, Log: []string{"bad input"}}
 	if text := appcmd.SettledError(api.AppDetail{AppStatus: st}).Error(); !strings.Contains(text, "rolled back to revision 2") || !strings.Contains(text, "bad input") {
 		t.Error(text)
 	}

@@ -14,7 +14,6 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
-	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/settings"
 	"piccolo.io/piccolo/node/workload"
@@ -115,36 +114,11 @@ func TestStartAfterARollback(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(api.Deployment{App: "shop", Revision: 2})
 	})
 	mux.HandleFunc("GET /api/v1/apps/shop", func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(workload.AppStatus{Name: "shop", Revision: 2, Running: 1, State: workload.AppRolledBack})
+		_ = json.NewEncoder(w).Encode(workload.AppStatus{Name: "shop", Revision: 2, Running: 1, State: workload.AppRolledBack, Verdict: workload.VerdictRolledBack})
 	})
 	b := newBench(t)
 	b.serveWith(mux)
 	b.want(0, b.do(t.Context(), "app", "start", "shop"), "App shop is already running: revision 1.", "")
-}
-
-func TestDeployWaitsForARestartingNode(t *testing.T) {
-	for lostFor, want := range map[time.Duration]workload.AppState{0: workload.AppRunning, time.Hour: workload.AppDegraded} {
-		mux := http.NewServeMux()
-		mux.HandleFunc("GET /api/v1/watch", func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Content-Type", "text/event-stream")
-			put := func(kind, key string, value any) {
-				object, _ := json.Marshal(value)
-				line, _ := json.Marshal(feed.Change{Type: feed.TypePut, Kind: kind, Key: key, Object: object})
-				fmt.Fprintf(w, "data: %s\n\n", line)
-			}
-			put(feed.KindInstance, "db", workload.InstanceStatus{App: "shop", Node: "n1", State: workload.StateLost, Since: time.Now().Add(-lostFor)})
-			put(feed.KindInstance, "web", workload.InstanceStatus{App: "shop", State: workload.StatePending})
-			put(feed.KindApp, "shop", workload.AppStatus{Name: "shop", State: workload.AppDegraded})
-			fmt.Fprint(w, "data: {\"type\":\"synced\"}\n\n")
-			put(feed.KindApp, "shop", workload.AppStatus{State: workload.AppRunning})
-		})
-		b := newBench(t)
-		b.serveWith(mux)
-		st, err := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}).apps.FollowApp(t.Context(), b.client(), api.Deployment{App: "shop"})
-		if err != nil || st.State != want {
-			t.Errorf("node lost for %s: got %s, %v, want %s", lostFor, st.State, err, want)
-		}
-	}
 }
 
 // A page is cut to the terminal's size; otherwise the next one could not overwrite it.

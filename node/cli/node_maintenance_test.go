@@ -15,8 +15,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// The command prints the same for a master that publishes the status and for an older one.
-func TestDrainProgressIsTheSameForOlderMasters(t *testing.T) {
+func TestDrainPrintsItsProgress(t *testing.T) {
 	type list = []workload.InstanceStatus
 	on := func(service, node string, state workload.InstanceState, failures int) workload.InstanceStatus {
 		return workload.InstanceStatus{
@@ -48,54 +47,47 @@ func TestDrainProgressIsTheSameForOlderMasters(t *testing.T) {
 		},
 		"the node resumes": {[]list{{db, web}}, 4, "no longer in maintenance"},
 	} {
-		for _, older := range []bool{false, true} {
-			t.Run(fmt.Sprint(name, " older=", older), func(t *testing.T) {
-				var reads atomic.Int64
-				read := make(chan struct{}, len(c.states))
-				next := func() list {
-					n := int(reads.Add(1))
-					if n <= len(c.states) {
-						read <- struct{}{}
+		t.Run(name, func(t *testing.T) {
+			var reads atomic.Int64
+			read := make(chan struct{}, len(c.states))
+			next := func() list {
+				n := int(reads.Add(1))
+				if n <= len(c.states) {
+					read <- struct{}{}
+				}
+				return c.states[min(n, len(c.states))-1]
+			}
+			mux := http.NewServeMux()
+			answer := func(route string, value func(*http.Request) any) {
+				mux.HandleFunc("GET /api/v1/"+route, func(w http.ResponseWriter, r *http.Request) { _ = json.NewEncoder(w).Encode(value(r)) })
+			}
+			answer("nodes/old", func(*http.Request) any {
+				return topology.Node{ID: "old", Name: "old", Status: topology.StatusMaintenance}
+			})
+			answer("nodes/old/drain", func(*http.Request) any { return steps })
+			answer("nodes/old/drain/status", func(r *http.Request) any { return placement.JudgeDrain("old", nil, next(), r.URL.Query()["follow"]) })
+			mux.HandleFunc("GET /api/v1/watch", func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set("Content-Type", "text/event-stream")
+				for n, ch := 0, (feed.Change{Type: feed.TypeSynced}); ; n++ {
+					if n == len(c.states) && c.code == 4 {
+						ch = feed.Change{Type: feed.TypePut, Kind: feed.KindNode, Key: "old", Object: []byte(`{"status":"Ready"}`)}
 					}
-					return c.states[min(n, len(c.states))-1]
-				}
-				mux, f := http.NewServeMux(), newFakeServer()
-				answer := func(route string, value func(*http.Request) any) {
-					mux.HandleFunc("GET /api/v1/"+route, func(w http.ResponseWriter, r *http.Request) { _ = json.NewEncoder(w).Encode(value(r)) })
-				}
-				answer("nodes/old", func(*http.Request) any {
-					return topology.Node{ID: "old", Name: "old", Status: topology.StatusMaintenance}
-				})
-				answer("nodes/old/drain", func(*http.Request) any { return steps })
-				if older {
-					answer("instances", func(*http.Request) any { return next() })
-					mux.HandleFunc("GET /api/v1/nodes/old/drain/status", func(w http.ResponseWriter, r *http.Request) { f.refuse(w, api.NotFoundf("no route %s", r.URL.Path)) })
-				} else {
-					answer("nodes/old/drain/status", func(r *http.Request) any { return placement.JudgeDrain("old", nil, next(), r.URL.Query()["follow"]) })
-				}
-				mux.HandleFunc("GET /api/v1/watch", func(w http.ResponseWriter, r *http.Request) {
-					w.Header().Set("Content-Type", "text/event-stream")
-					for n, ch := 0, (feed.Change{Type: feed.TypeSynced}); ; n++ {
-						if n == len(c.states) && c.code == 4 {
-							ch = feed.Change{Type: feed.TypePut, Kind: feed.KindNode, Key: "old", Object: []byte(`{"status":"Ready"}`)}
-						}
-						line, _ := json.Marshal(ch)
-						fmt.Fprintf(w, "data: %s\n\n", line)
-						_ = http.NewResponseController(w).Flush()
-						select {
-						case <-read:
-						case <-r.Context().Done():
-							return
-						}
+					line, _ := json.Marshal(ch)
+					fmt.Fprintf(w, "data: %s\n\n", line)
+					_ = http.NewResponseController(w).Flush()
+					select {
+					case <-read:
+					case <-r.Context().Done():
+						return
 					}
-				})
-				b := newBench(t)
-				b.serveWith(mux)
-				if code := b.do(t.Context(), "node", "drain", "old", "--wait"); code != c.code || !strings.Contains(b.err.String(), c.want) {
-					t.Errorf("exit %d, want %d, after\n%s", code, c.code, &b.err)
 				}
 			})
-		}
+			b := newBench(t)
+			b.serveWith(mux)
+			if code := b.do(t.Context(), "node", "drain", "old", "--wait"); code != c.code || !strings.Contains(b.err.String(), c.want) {
+				t.Errorf("exit %d, want %d, after\n%s", code, c.code, &b.err)
+			}
+		})
 	}
 }
 

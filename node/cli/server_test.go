@@ -133,6 +133,9 @@ func (f *fakeServer) statusResponse() api.Status {
 		Alerts: []workload.Alert{{ID: "a1", Kind: "clock", Node: "n-000000000002", NodeName: "board-2", Severity: workload.SeverityWarning, Message: "the clock is 3 s off", Hint: "timedatectl set-ntp true", RaisedAt: f.past(3 * time.Minute)}},
 		Advice: []string{"This cluster has one master and no failover."},
 	}
+	a := st.Alerts[0]
+	problem := api.StatusProblem{Kind: a.Kind, Severity: a.Severity, NodeName: a.NodeName, Message: a.Message, Hint: a.Hint, Since: a.RaisedAt}
+	st.Overview = &api.Overview{Problems: []api.StatusProblem{problem}, Advice: st.Advice}
 	if f.stale {
 		st.Self.Mode, st.Self.ModeReason, st.Self.Role, st.Self.Master = "Offline", "no master answers", topology.RoleSub, "10.0.0.1:7443"
 		st.Self.Attached, st.Self.PlanAsOf, st.Self.Waiting = false, f.past(3*time.Hour), 37
@@ -179,13 +182,10 @@ func (f *fakeServer) handler() http.Handler {
 	}
 	f.backupRoutes(mux)
 	answer("GET /api/v1/alerts", func() any { return f.statusResponse().Alerts })
-	mux.HandleFunc("POST /api/v1/alerts/{id}/ack", func(w http.ResponseWriter, r *http.Request) { // as a master of format 0
-		f.refuse(w, api.NotFoundf("there is nothing at %s", r.URL.Path))
-	})
-	mux.HandleFunc("DELETE /api/v1/alerts/{id}", func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("POST /api/v1/alerts/{id}/ack", func(w http.ResponseWriter, r *http.Request) {
 		switch r.PathValue("id") {
 		case "StoreRestored-n-000000000001":
-			w.WriteHeader(http.StatusNoContent)
+			f.write(w, http.StatusOK, "application/json", api.Acknowledgement{})
 		case "a1":
 			f.refuse(w, api.Conflictf("acknowledge alert a1: it ends by itself, with its cause"))
 		default:
@@ -208,8 +208,8 @@ func (f *fakeServer) handler() http.Handler {
 			{Instance: "iot-web-1-0123abcd", App: "iot", Service: "web", Slot: "1", Action: placement.DrainMoves, ToName: "board-1"},
 		}
 	})
-	mux.HandleFunc("GET /api/v1/nodes/{id}/drain", func(w http.ResponseWriter, r *http.Request) { // as a master of format 1
-		f.refuse(w, api.NotFoundf("there is nothing at %s", r.URL.Path))
+	mux.HandleFunc("GET /api/v1/nodes/{id}/drain", func(w http.ResponseWriter, r *http.Request) {
+		f.write(w, http.StatusOK, "application/json", []placement.DrainStep{})
 	})
 	mux.HandleFunc("GET /api/v1/nodes/{id}/plan", f.withNode(f.plan))
 	mux.HandleFunc("PATCH /api/v1/nodes/{id}", f.withNode(f.patch))

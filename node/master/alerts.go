@@ -27,6 +27,8 @@ const (
 	identityInUse = "IdentityInUse"
 	// unknownNode is raised when a node with a certificate but no record tries to attach.
 	unknownNode = "UnknownNode"
+	// nodeTooOld is raised when a node of a format below topology.OldestFormat tries to attach.
+	nodeTooOld = "NodeTooOld"
 	// identityAlertKept is the minimum time an identityInUse alert stays active. The node's next attach after that
 	// clears it.
 	identityAlertKept = 24 * time.Hour

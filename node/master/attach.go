@@ -34,6 +34,9 @@ func (m *Master) Attach(
 	if err := m.admitInTime(ctx, connection, h); err != nil {
 		return err
 	}
+	if err := m.admitVersion(ctx, h); err != nil {
+		return err
+	}
 	var err error
 	if h.AppliedRevision, err = m.knownRevision(ctx, h.Node, h.AppliedRevision); err != nil {
 		return fmt.Errorf("attach node: %w", err)
@@ -64,6 +67,36 @@ func (m *Master) Attach(
 		s.Post(workload.Notice{PlanRevision: p.Revision})
 	}
 	return s.Serve(ctx, send)
+}
+
+// admitVersion records a node's version, and rejects one that is too old. The record changes before the node has a
+// session, so a node that is attached and has too old a format in its record is served by a master of that age.
+func (m *Master) admitVersion(ctx context.Context, h workload.Hello) error {
+	r, ok := m.nodes.Get(h.Node)
+	changed := r.Value.Version != h.Version || r.Value.Format != h.Format || r.Value.FormatOf != h.Version
+	if ok && changed {
+		if _, err := m.changeNode(ctx, h.Node, func(n *topology.Node) error {
+			n.Version = h.Version
+			n.Format = h.Format
+			n.FormatOf = h.Version
+			return nil
+		}, store.Urgent()); err != nil {
+			return err
+		}
+	}
+	err := topology.Compatible(r.Value.Name, h.Format)
+	if err == nil {
+		m.clear(ctx, alertID(nodeTooOld, h.Node))
+		return nil
+	}
+	m.raise(ctx, workload.Alert{
+		Kind:     nodeTooOld,
+		Node:     h.Node,
+		Severity: workload.SeverityError,
+		Message:  err.Error() + ", so the masters refuse the node",
+		Hint:     topology.InstallByHand,
+	})
+	return err
 }
 
 // admitInTime admits a node subject to its rate limit. A flapping node is delayed, and rejected if the delay exceeds
@@ -292,9 +325,8 @@ func (m *Master) attached(ctx context.Context, h workload.Hello) error {
 	r, ok := m.nodes.Get(h.Node)
 	machine := cmp.Or(h.MachineID, r.Value.MachineID)
 	addressChanged := r.Value.IP != h.IP || r.Value.GossipPort != h.GossipPort || r.Value.APIPort != h.APIPort
-	versionChanged := r.Value.Version != h.Version || r.Value.Format != h.Format || r.Value.FormatOf != h.Version
 	machineChanged := r.Value.MachineID != machine
-	if ok && (addressChanged || versionChanged || machineChanged) {
+	if ok && (addressChanged || machineChanged) {
 		if _, err := m.changeNode(ctx, h.Node, func(n *topology.Node) error {
 			if n.IP != h.IP {
 				n.TunnelIP = "" // the node may be reachable at its new address
@@ -302,9 +334,6 @@ func (m *Master) attached(ctx context.Context, h workload.Hello) error {
 			n.IP = h.IP
 			n.GossipPort = h.GossipPort
 			n.APIPort = h.APIPort
-			n.Version = h.Version
-			n.Format = h.Format
-			n.FormatOf = h.Version
 			n.MachineID = machine
 			return nil
 		}, store.Urgent()); err != nil {

@@ -44,7 +44,7 @@ func newBoard(t testing.TB, c *cluster, name string) *board {
 	t.Helper()
 	key := must[*pki.Identity](t)(pki.CreateKey(t.TempDir()))
 	b := &board{t: t, c: c, name: name, id: key.ID(), key: key, connection: "10.0.0.2:" + key.ID()}
-	b.hello = workload.Hello{Node: b.id, Instance: "run-1", MachineID: "m-" + name, IP: "10.0.0.2", GossipPort: 7946, Version: "v1", Time: time.Now()}
+	b.hello = workload.Hello{Node: b.id, Instance: "run-1", MachineID: "m-" + name, IP: "10.0.0.2", GossipPort: 7946, Version: "v1", Format: topology.Format, Time: time.Now()}
 	return b
 }
 
@@ -64,7 +64,7 @@ func (b *board) registration(token string) workload.Registration {
 	return workload.Registration{
 		NodeID: b.id, Name: b.name, Hostname: b.name, IP: "10.0.0.2", Role: topology.RoleSub, Token: token, CSR: must[[]byte](b.t)(b.key.CSR()),
 		Resources: topology.Resources{CPU: 4, Memory: 1024, Disk: 32}, Platform: topology.Platform{OS: "linux", Arch: "arm64"},
-		Version: "v1", MachineID: "m-" + b.name, GossipPort: 7946,
+		Version: "v1", Format: topology.Format, MachineID: "m-" + b.name, GossipPort: 7946,
 	}
 }
 

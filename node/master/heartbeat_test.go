@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/workload"
@@ -339,6 +340,31 @@ func TestRecordKeepsTheReportedFormat(t *testing.T) {
 	format("after it went back a release", 5)
 }
 
+func TestNodeOlderThanVersion1IsRefusedUntilItIsUpgraded(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, nil)
+	stranger := newBoard(t, c, "cellar")
+	r := stranger.registration(c.token(auth.JoinOptions{Once: true}))
+	r.Format = topology.OldestFormat - 1
+	if _, err := c.Register(t.Context(), stranger.id, r); !errors.Is(err, topology.ErrOutdated) || c.nodes.Has(stranger.id) {
+		t.Errorf("joined: %v, want ErrOutdated and no record", err)
+	}
+	r.Format = topology.OldestFormat
+	must[workload.Admission](t)(c.Register(t.Context(), stranger.id, r)) // the token is not spent
+
+	b := c.ready("kitchen")
+	b.detach()
+	b.hello.Format = 0
+	if err := b.refused(); !errors.Is(err, topology.ErrOutdated) || c.node(b.id).Format != 0 {
+		t.Errorf("attached: %v and format %d, want ErrOutdated and 0", err, c.node(b.id).Format)
+	}
+	alert := alertID(nodeTooOld, b.id)
+	runtest.Until(t, "an alert names the node", func() bool { return c.alerts.Has(alert) })
+	b.hello.Format = topology.Format
+	b.attach()
+	runtest.Until(t, "the alert ends", func() bool { return !c.alerts.Has(alert) })
+}
+
 // A node whose piccolo does not know what the apps have becomes no master,
 // neither at a user's request nor at its own.
 func TestOutdatedNodeCannotBecomeAMaster(t *testing.T) {
@@ -346,19 +372,20 @@ func TestOutdatedNodeCannotBecomeAMaster(t *testing.T) {
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
 	app := workload.App{Name: "shop", Services: []workload.Service{{Name: "web", Mode: workload.ModeReplicated, Spec: workload.ContainerSpec{Image: "a:1"}}}}
+	app.Services[0].Disposable = []string{"/cache"}
 	if _, _, err := c.Apps().PutApp(t.Context(), app, apps.Change{By: "admin", Reason: "deploy"}); err != nil {
 		t.Fatal(err)
 	}
-	c.change(b.id, func(n *topology.Node) { n.Format = -1 })
+	c.change(b.id, func(n *topology.Node) { n.Format = 5 })
 	if _, err := c.SetRole(t.Context(), b.id, topology.RoleMaster); !errors.Is(err, topology.ErrOutdated) {
 		t.Errorf("promoted: %v, want ErrOutdated", err)
 	}
 	other := newBoard(t, c, "cellar")
 	r := other.registration(c.token(auth.JoinOptions{Role: topology.RoleMaster}))
-	r.Role, r.Format = topology.RoleMaster, -1
+	r.Role, r.Format = topology.RoleMaster, 5
 	if _, err := c.Register(t.Context(), other.id, r); !errors.Is(err, topology.ErrOutdated) {
 		t.Errorf("joined: %v, want ErrOutdated", err)
 	}
-	r.Format = 0
+	r.Format = 6
 	must[workload.Admission](t)(c.Register(t.Context(), other.id, r))
 }

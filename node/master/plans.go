@@ -293,7 +293,8 @@ func (m *Master) SealedPlan(node string) []byte {
 func (m *Master) sealable(node string) bool {
 	n, ok := m.nodes.Get(node)
 	r, reported := m.reports.Get(node)
-	return ok && n.Value.Status != topology.StatusTerminating && reported && len(r.Value.Key) > 0
+	refused := n.Value.Status == topology.StatusTerminating || m.alerts.Has(alertID(nodeTooOld, node))
+	return ok && !refused && reported && len(r.Value.Key) > 0
 }
 
 // carriedBy returns the plans that a node relays: those of its nearest neighbors on both sides, in a ring of the nodes

@@ -33,6 +33,9 @@ func (m *Master) Register(ctx context.Context, proven string, r workload.Registr
 	if err := validate.Registration(r); err != nil {
 		return workload.Admission{}, fmt.Errorf("register node %q: %w", topology.Shorten(r.Name), err)
 	}
+	if err := topology.Compatible(r.Name, r.Format); err != nil {
+		return workload.Admission{}, err
+	}
 	if err := m.sameHistory(r.NodeID, r.Epoch); err != nil {
 		return workload.Admission{}, err
 	}

@@ -57,7 +57,7 @@ func TestRegisterAdmitsANode(t *testing.T) {
 	n := c.node(b.id)
 	want := topology.Node{
 		ID: b.id, Name: "kitchen", IP: "10.0.0.2", Role: topology.RoleSub, Status: topology.StatusInitializing, Reasons: topology.Reasons{},
-		Resources: r.Resources, CreatedAt: n.CreatedAt, StatusSince: n.StatusSince, Labels: r.Labels, Version: "v1", FormatOf: "v1", Platform: r.Platform,
+		Resources: r.Resources, CreatedAt: n.CreatedAt, StatusSince: n.StatusSince, Labels: r.Labels, Version: "v1", Format: topology.Format, FormatOf: "v1", Platform: r.Platform,
 		GossipPort: 7946, MachineID: "m-kitchen", PlanRevision: a.Plan.Revision, Link: "lan", PublicPorts: topology.Unlisted,
 	}
 	if diff := cmp.Diff(want, n); diff != "" || n.CreatedAt.IsZero() {

@@ -4,7 +4,7 @@ import "strings"
 
 // This file reads the wording of formats 0 to 2, whose records have no codes or marks.
 
-// Masters of those formats find these words in what newer nodes report and store.
+// These words are in old and new records.
 const (
 	checkFailed = "its health check failed "
 	cannotMove  = " and cannot move: "

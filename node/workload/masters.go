@@ -7,7 +7,7 @@ import "time"
 type Presence struct {
 	Node     string
 	Attached bool
-	// Unreported is true until the first report of the session is stored. Masters before format 5 never set it.
+	// Unreported is true until the first report of the session is stored.
 	Unreported bool
 	// Heard reports whether this master has received a heartbeat from the node. HeardAgo is the age of the last one
 	// when this message was sent. It is relative because the masters' clocks may differ.

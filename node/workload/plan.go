@@ -128,7 +128,7 @@ func (p Plan) Validate(node string) error {
 type View struct {
 	ClusterID   string `json:"cluster_id"`
 	ClusterName string `json:"cluster_name"`
-	// Config is the cluster configuration. It is zero if the master is too old to send it.
+	// Config is the cluster configuration.
 	Config topology.Config `json:"config"`
 	// Nodes omits live usage.
 	Nodes []topology.Node `json:"nodes"`

@@ -41,23 +41,16 @@ func TestDownloadedRelease(t *testing.T) {
 		l.awaitRelease(set)
 		l.contains(l.withoutGo("piccolo status"), set.Manifest.Version)
 	})
-	for format, commit := range []string{"0bffca2", "e8481b7", "b98d9ac4", "e9f9fefa", "06cac941", "c40c538f"} {
-		t.Run(fmt.Sprintf("UpgradesFormat%d", format), func(t *testing.T) {
-			l := newLaptop(t, "trixie", "trixie")
-			l.startReleasedCluster(commit)
-			l.downloadClient(set)
-			if format == 0 {
-				l.withoutGo("piccolo upgrade ssh --watch 3s" + l.allLogins())
-			} else {
-				// The older binary reads the manifest both as the client and as the master.
-				master := l.Board(1)
-				l.check(os.CopyFS(fmt.Sprintf("/proc/%d/root/root/dist", master.InitPID()), os.DirFS(dist)))
-				master.Exec("piccolo", "upgrade", "trust", "/root/dist/KEYS")
-				t.Log(master.Exec("piccolo", "upgrade", "/root/dist", "--watch", "3s"))
-			}
-			l.awaitRelease(set)
-		})
-	}
+	t.Run("UpgradesTheLastRelease", func(t *testing.T) {
+		l := newLaptop(t, "trixie", "trixie")
+		l.startReleasedCluster()
+		// The older binary reads the manifest both as the client and as the master.
+		master := l.Board(1)
+		l.check(os.CopyFS(fmt.Sprintf("/proc/%d/root/root/dist", master.InitPID()), os.DirFS(dist)))
+		master.Exec("piccolo", "upgrade", "trust", "/root/dist/KEYS")
+		t.Log(master.Exec("piccolo", "upgrade", "/root/dist", "--watch", "3s"))
+		l.awaitRelease(set)
+	})
 }
 
 // downloadClient serves the release, and installs its client with the command from the manual.
@@ -102,9 +95,9 @@ func (l *laptop) allLogins() (arguments string) {
 	return arguments
 }
 
-// startReleasedCluster runs an earlier release on all boards, with the first as the master.
-func (l *laptop) startReleasedCluster(commit string) {
-	path, err := exec.Command("../lab/build", "piccolo", commit).Output()
+// startReleasedCluster runs the last release on all boards, with the first as the master.
+func (l *laptop) startReleasedCluster() {
+	path, err := exec.Command("../lab/build", "piccolo", "c40c538f").Output()
 	l.check(err)
 	program, err := os.ReadFile(strings.TrimSpace(string(path)))
 	l.check(err)

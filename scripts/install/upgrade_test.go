@@ -15,10 +15,10 @@ import (
 	"piccolo.io/piccolo/scripts/lab"
 )
 
-// TestUpgradeFromTheFirstRelease: its boards cannot upgrade themselves, and go through the same gate over SSH.
-func TestUpgradeFromTheFirstRelease(t *testing.T) {
+// TestUpgradeOverSSH: the boards of the last release go through the same gate as with `piccolo upgrade`.
+func TestUpgradeOverSSH(t *testing.T) {
 	l := newLaptop(t, "trixie", "bookworm", "trixie")
-	l.startReleasedCluster("0bffca2")
+	l.startReleasedCluster()
 	master := l.Board(1)
 	addresses := strings.Fields(l.allLogins())
 	master.WriteFile("/root/compose.yaml", "name: shop\nservices:\n  web:\n    image: localhost/web:1\n    deploy: {mode: global}\n")

@@ -63,9 +63,9 @@ func TestChildClusters(t *testing.T) {
 	}
 }
 
-// TestOlderChild checks that a child of format 2 receives images, and that the parent says why it has no policy.
+// TestOlderChild checks that a child of the last release receives images and a policy.
 func TestOlderChild(t *testing.T) {
-	archive, released := onHost(t, "../lab/images", "real"), onHost(t, "../lab/build", "piccolo", "b98d9ac4")
+	archive, released := onHost(t, "../lab/images", "real"), onHost(t, "../lab/build", "piccolo", string(format5))
 	c := &children{cluster: start(t, lab.Up(t, 2, lab.Options{}), 1)}
 	c.hq, c.farm = c.Board(1), c.Board(2)
 	c.adopt(c.farm, "farm", released)
@@ -76,7 +76,7 @@ func TestOlderChild(t *testing.T) {
 		c.prints("cluster app ls", "farm +newest +Running")
 		c.serves(text, c.farm)
 	}
-	c.shows(c.hq, "cluster policy show", "farm +all +pending +piccolo on the child cluster is too old")
+	c.shows(c.hq, "cluster policy show", "farm +all +applied")
 }
 
 // TestChildOfRekeyedParent checks that a child keeps its name when it joins again after the parent's keys were replaced.

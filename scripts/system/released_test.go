@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/scripts/lab"
+	"piccolo.io/piccolo/topology"
 )
 
 // released is the commit of a release. testdata/released has what it stored and answered; the keys and tokens there were made for tests.
@@ -130,6 +131,15 @@ func testReleasedData(t *testing.T, r released) {
 		run(sub)
 	}
 	c.states(ready, isReady, master, sub)
+	for _, b := range []*lab.Board{master, sub} {
+		c.Eventually(ready, "the record of "+b.Name+" has today's format", func() error {
+			n, err := c.find(b)
+			if err == nil && n.Format != topology.Format {
+				err = fmt.Errorf("it is %d", n.Format)
+			}
+			return err
+		})
+	}
 	c.shows(master, "app ls", `shop +\d +Running +ledger 1/1, (meter 1/1, web 2/2|web 1/1)`)
 	for _, command := range r.commands() {
 		c.answers(master, r, command)

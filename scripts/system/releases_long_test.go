@@ -4,21 +4,21 @@ package system
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"testing"
 
+	"piccolo.io/piccolo/node/host/release/releasetest"
+	"piccolo.io/piccolo/node/workload/upgradeplan"
 	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/topology"
 )
 
-// TestGoingBack puts the first release back on boards of a cluster that today's program
+// TestGoingBack puts the last release back on boards of a cluster that today's program
 // has made: a sub, and a master, which is one no longer then.
 func TestGoingBack(t *testing.T) {
 	t.Parallel()
 	l := lab.Up(t, 4, lab.Options{})
-	programs(t, l, format0)
+	programs(t, l)
 	for _, b := range l.Boards() {
 		choose(b, "today")
 	}
@@ -30,15 +30,10 @@ func TestGoingBack(t *testing.T) {
 	m.deploy(steady, ok("5 of 5 instances are ready"))
 	m.promoted(first, second, third)
 	m.ran = m.steady()
-	m.install(string(format0), sub)
+	m.install(string(format5), sub)
 	m.works("a sub is older", first)
-	m.deploy(fmt.Sprintf(later, "1", "node.hostname==board4"), fails(4, "piccolo on board4 is too old for"))
-	m.deploy(fmt.Sprintf(later, "1", "node.hostname!=board1"), ok("2 of 2 instances are ready"))
-	if on := m.where("later", "web"); slices.Contains(on, sub.Name) {
-		t.Errorf("an older sub runs what it does not know")
-	}
-	m.piccolo(first, ok(), "app rm later")
-	m.install(string(format0), second) // if it led, it would drop what it does not know
+	m.deploy(later, ok("App later is running"))
+	m.install(string(format5), second) // if it led, it would drop what it does not know
 	m.Eventually(ready, second.Name+" is a sub", func() error {
 		n, err := m.find(second)
 		if err == nil && n.Role != topology.RoleSub {
@@ -49,89 +44,66 @@ func TestGoingBack(t *testing.T) {
 	m.works("a master has gone back", first, third)
 	m.install("today", second, sub)
 	m.promoted(first, second)
-	for name, was := range m.ran { // containers of the two boards may be recreated: the older program did not know their network
-		if now := m.steady()[name]; now != was && (strings.HasPrefix(name, first.Name+"/") || strings.HasPrefix(name, third.Name+"/")) {
-			t.Errorf("%s was %s and is %s", name, was, now)
-		}
-	}
-	m.ran = m.steady()
 	m.works("all boards have today's program", second)
 	m.formats()
 }
 
-// TestRollBackCompressedRecords rolls back an upgraded cluster whose plans and reports are large enough to be compressed:
-// first its only master, and later one of two.
-func TestRollBackCompressedRecords(t *testing.T) {
-	t.Parallel()
-	l := lab.Up(t, 2, lab.Options{})
-	programs(t, l, format2)
-	m := &mixed{cluster: start(t, l, 2)}
-	master, other := m.Board(1), m.Board(2)
-	for _, b := range m.Boards() {
-		b.Containers(0)
-	}
-	wide := "name: wide\nservices:\n  web: {image: localhost/web:1, ports: [\"8000:8080\"], deploy: {placement: {constraints: [node.hostname==board1]}}}\n"
-	for i := range 20 {
-		wide += fmt.Sprintf("  spare%d: {image: localhost/worker:1, deploy: {replicas: 0}}\n", i)
-	}
-	check := func(when string, through *lab.Board) {
-		t.Helper()
-		m.shows(through, "ps", `(?s)steady-store.*wide-web|wide-web.*steady-store`)
-		m.Eventually(ready, when+": the other node routes to the service", func() error {
-			answer, err := m.Web(soon).Get("http://" + other.Address() + ":8000/healthz")
-			if err == nil {
-				err = answer.Body.Close()
-			}
-			return err
-		})
-		if now := m.steady(); !maps.Equal(m.ran, now) {
-			t.Errorf("%s: containers were %v and are %v", when, m.ran, now)
-		}
-	}
-	m.deploy(steady, ok("3 of 3 instances are ready"))
-	m.ran = m.steady()
-	m.install("today", other, master)
-	m.formats()
-	m.deploy(wide, ok("App wide is running"))
-	check("upgraded", master)
-	m.install(string(format2), master, other)
-	check("rolled back", master)
+// savedOnOldNode is an app with a plain volume that has a backup.
+const savedOnOldNode = `
+name: notes
+services:
+  store:
+    image: localhost/sensor:1
+    volumes: ["data:/data"]
+    x-piccolo: {pin: %s}
+volumes: {data: {x-piccolo: {backup: {to: usb}}}}
+`
 
-	m.install("today", other, master)
-	m.promoted(master, other)
-	m.deploy(fmt.Sprintf(guest, 0), ok("2 of 2 instances are ready"))
-	m.install(string(format2), other)
-	check("one master rolled back", other)
-}
-
-// TestUpgradeProtectedVolume upgrades the nodes of a busy database, and fails over from each version to the other.
+// TestUpgradeProtectedVolume upgrades a cluster of the last release that has a busy database, and goes back. While the
+// versions are mixed, it takes backups and fails over from each version to the other.
 func TestUpgradeProtectedVolume(t *testing.T) {
 	l := lab.Up(t, 3, lab.Options{Base: "trixie", DataMB: 4096})
-	programs(t, l, format5)
+	programs(t, l)
 	m := startMirroredIn(t, l, 1, "{x-piccolo: {copies: 1}}")
-	upgrade := func(b *lab.Board) {
+	f := &fleet{cluster: m.cluster, key: releasetest.NewKey(t)}
+	version := strings.Fields(m.master.Exec("/root/today", "version"))[1]
+	dir := f.put(m.master, releasetest.Options{Version: version, Program: onBoard(m.master, "/root/today")})
+	m.piccolo(m.master, ok(), "upgrade trust "+f.key.Public)
+	m.master.Exec("mkdir", "/mnt/usb")
+	m.piccolo(m.master, ok(), "backup target add usb /mnt/usb --node "+m.master.Name)
+	m.must(m.db.Apply(t.Context(), "", "{x-piccolo: {copies: 1, backup: {to: usb}}}"))
+	first, last := m.roles()
+	last.Containers(0)
+	m.deploy(fmt.Sprintf(savedOnOldNode, last.Name), ok("App notes is running"))
+	keepsServer := func(command string) {
+		t.Helper()
 		before, err := m.client.Await(t.Context(), databaseTime)
 		m.must(err)
-		choose(b, "today")
-		b.Exec("sync", "-f", "/usr/local/bin")
-		b.Exec("systemctl", "restart", "piccolo")
-		m.online(b)
+		m.piccolo(m.master, ok(), command)
+		f.upgradeIs(m.master, upgradeplan.UpgradeDone)
 		m.roles()
 		if after, err := m.client.Await(t.Context(), databaseTime); err != nil || after.Server != before.Server {
-			t.Fatalf("upgrading %s replaced server %v with %v: %v", b.Name, before.Server, after.Server, err)
+			t.Fatalf("%s replaced server %v with %v: %v", command, before.Server, after.Server, err)
 		}
-		m.check("upgrade of "+b.Name, false)
+		m.check(command, false)
 	}
-	first, last := m.roles()
-	upgrade(m.master)
-	upgrade(first)
+
+	m.piccolo(m.master, ok(first.Name+" +sub +"+string(format5)), "upgrade --dry-run "+dir)
+	keepsServer("upgrade --detach " + dir + quickGate + " --except " + last.Name)
+	f.run(version, m.master, first)
+	m.piccolo(m.master, ok(last.Name+" +sub +"+string(format5)), "upgrade --dry-run "+dir)
+	m.piccolo(m.master, ok(`notes/data +usb .* ok`), "backup now notes/data")
 	for range 2 {
 		writer, mirror := m.roles()
+		m.piccolo(m.master, ok(`shop/data +usb .* ok`), "backup now shop/data")
 		writer.PowerCut()
 		m.commitsOn(mirror)
 		m.check("power cut of "+writer.Name, false)
 		writer.Start()
 	}
 	m.roles()
-	upgrade(last)
+	keepsServer("upgrade --detach " + dir + quickGate)
+	f.run(version, m.Boards()...)
+	keepsServer("upgrade back --detach")
+	f.run(string(format5), m.Boards()...)
 }

@@ -38,18 +38,14 @@ services:
     deploy: {replicas: 2, update_config: {monitor: 500ms}}
 `
 
-// later is an app that needs format 1 for its shared network, and format 2 for the value of SLOT if that is a template.
+// later is an app that needs format 6 on every master.
 const later = `
 name: later
 services:
   web:
     image: localhost/worker:1
-    environment: {SLOT: "%s"}
-    deploy: &web {placement: {constraints: [%s]}, update_config: {monitor: 500ms}}
-  beside:
-    image: localhost/worker:1
-    network_mode: service:web
-    deploy: *web
+    x-piccolo: {disposable: [/cache]}
+    deploy: {update_config: {monitor: 500ms}}
 `
 
 // mixed is a cluster whose boards have today's program or the last release's.
@@ -59,9 +55,10 @@ type mixed struct {
 	turn int
 }
 
-// programs puts a release on all boards of a lab, beside today's program.
-func programs(t testing.TB, l *lab.Lab, r released) {
+// programs puts the last release on all boards of a lab, beside today's program.
+func programs(t testing.TB, l *lab.Lab) {
 	t.Helper()
+	const r = format5
 	out, err := exec.Command("../lab/build", "piccolo", string(r)).Output()
 	if err != nil {
 		t.Fatalf("build %s: %v", r, err)
@@ -101,7 +98,7 @@ func (m *mixed) works(when string, through ...*lab.Board) {
 	m.t.Helper()
 	for _, b := range through {
 		m.turn++
-		said := m.deployOn(b, fmt.Sprintf(guest, m.turn), ok("2 of 2 instances are (ready|well)")).Out
+		said := m.deployOn(b, fmt.Sprintf(guest, m.turn), ok("2 of 2 instances are ready")).Out
 		revision := regexp.MustCompile(`revision (\d+)`).FindStringSubmatch(said)
 		if revision == nil {
 			m.t.Fatalf("deploy names no revision: %s", said)
@@ -141,18 +138,16 @@ func (m *mixed) formats() {
 
 // TestUpgrade goes from the last release to today's program board by board: a sub, which
 // becomes a master then, and the two other masters.
-func TestUpgrade(t *testing.T) { testUpgrade(t, format5) }
-
-func testUpgrade(t *testing.T, r released) {
+func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	l := lab.Up(t, 3, lab.Options{})
-	programs(t, l, r)
+	programs(t, l)
 	m := &mixed{cluster: start(t, l, 3)}
 	first, second, third := m.Board(1), m.Board(2), m.Board(3)
 	for _, b := range m.Boards() {
 		b.Containers(0)
 	}
-	m.deploy(steady, ok("4 of 4 instances are (ready|well)"))
+	m.deploy(steady, ok("4 of 4 instances are ready"))
 	m.ran = m.steady()
 	m.install("today", third)
 	m.works("a sub is newer", first)
@@ -161,15 +156,9 @@ func testUpgrade(t *testing.T, r released) {
 	m.install("today", first) // who led
 	m.works("a master is older", second)
 	m.shows(first, "status", "An older piccolo version is running on board2: upgrade it")
-	newer, key := fmt.Sprintf(later, "1", "node.hostname==board1"), "network_mode: service:web"
-	if r != format0 {
-		newer, key = fmt.Sprintf(later, "{{.Task.Slot}}", "node.hostname==board1"), "a template"
-	}
-	if r.before(format2) {
-		m.deploy(newer, fails(4, "piccolo on board2 is too old for "+key, "upgrade piccolo on board2"))
-	}
+	m.deploy(later, fails(4, "piccolo on board2 is too old for x-piccolo", "upgrade piccolo on board2"))
 	m.install("today", second)
 	m.works("all boards have today's program", first)
-	m.deploy(newer, ok("2 of 2 instances are ready"))
+	m.deploy(later, ok("App later is running"))
 	m.formats()
 }

@@ -12,16 +12,6 @@ import (
 
 // These are slow variants of tests that run on every change.
 
-func TestUpgradeFromFormat0(t *testing.T) { testUpgrade(t, format0) }
-
-func TestUpgradeFromFormat1(t *testing.T) { testUpgrade(t, format1) }
-
-func TestUpgradeFromFormat2(t *testing.T) { testUpgrade(t, format2) }
-
-func TestUpgradeFromFormat3(t *testing.T) { testUpgrade(t, format3) }
-
-func TestUpgradeFromFormat4(t *testing.T) { testUpgrade(t, format4) }
-
 func TestImagesWithPodman5(t *testing.T) { testImages(t, "trixie") }
 
 // TestStandbyRenumbered: a master, its standby and a sub come back elsewhere.

@@ -18,14 +18,10 @@ services:
     x-piccolo: {pin: board2, host: private.test, port: 8080, basic_auth: users, allow_from: [%s]}
 `
 
-// TestRestrictedWebsite checks that a node enforces the restrictions without a master, and that an older release on the
-// same node does not serve the website.
+// TestRestrictedWebsite checks that a node enforces the restrictions without a master.
 func TestRestrictedWebsite(t *testing.T) {
 	f := &fleet{cluster: &cluster{Lab: lab.Up(t, 2, lab.Options{Base: "trixie"}), t: t}}
 	master, sub := f.Board(1), f.Board(2)
-	programs(t, f.Lab, format2)
-	choose(master, "today")
-	choose(sub, "today")
 	f.enrol(1)
 	answers := func(want string, from *lab.Board, login string) {
 		t.Helper()
@@ -54,8 +50,4 @@ func TestRestrictedWebsite(t *testing.T) {
 	answers("200", sub, "ann:two")
 	answers("401", sub, "ann:one")
 	answers("403", f.Switch(), "ann:two")
-
-	choose(sub, string(format2))
-	sub.Exec("systemctl", "restart", "piccolo")
-	answers("502", f.Switch(), "ann:one")
 }

@@ -35,7 +35,7 @@ func (c *HTTP) UndoUpgrade(ctx context.Context) (upgradeplan.Upgrade, error) {
 	return api.UndoUpgrade.Call(ctx, c, api.UpgradeOptions{})
 }
 
-// PlanUndoUpgrade is a dry run of UndoUpgrade. A master that does not support the dry run rejects the request.
+// PlanUndoUpgrade is a dry run of UndoUpgrade.
 func (c *HTTP) PlanUndoUpgrade(ctx context.Context) (upgradeplan.Upgrade, error) {
 	return api.UndoUpgrade.Call(ctx, c, api.UpgradeOptions{DryRun: true})
 }

@@ -216,6 +216,9 @@ func (h *Handler) clusterSession(c call, id string) error {
 	if err != nil {
 		return err
 	}
+	if err := c.checkChild(); err != nil {
+		return err
+	}
 	header := http.Header{workload.MastersHeader: {strings.Join(masters, ",")}}
 	conn, buffered, err := h.upgrade(c, workload.ClusterProtocol, header)
 	if err != nil {
@@ -231,6 +234,9 @@ func (h *Handler) clusterSession(c call, id string) error {
 	h.opts.Service.Hooks.Children.Hold(ctx, id, &bufferedConn{conn, buffered})
 	return nil
 }
+
+// checkChild rejects a child cluster that would drop the settings of the apps that it is sent.
+func (c call) checkChild() error { return topology.Compatible("the child cluster", c.format()) }
 
 // disableKeepalives disables TCP keepalives, which cost more than HTTP/2 pings on a metered link.
 func disableKeepalives(conn net.Conn) {

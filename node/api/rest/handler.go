@@ -212,8 +212,12 @@ func (h *Handler) run(route route, w http.ResponseWriter, r *http.Request) (err 
 		w.Header().Set(api.AsOfHeader, asOf.UTC().Format(time.RFC3339Nano))
 	}
 	if route.ID == api.DeployApp.ID || route.ID == deploy.GetProject.ID {
-		format, _ := strconv.Atoi(r.Header.Get(api.FormatHeader)) // 0 if absent
-		c.Request = c.WithContext(api.WithClientFormat(c.Context(), format))
+		c.Request = c.WithContext(api.WithClientFormat(c.Context(), c.format()))
+	}
+	if route.ID == api.RegisterCluster.ID {
+		if err := c.checkChild(); err != nil {
+			return err
+		}
 	}
 	if err = route.do(c); err != nil && r.Method == http.MethodGet { // the service audits mutations itself
 		h.opts.Service.RecordRefusal(c.Context(), c.principal, r.URL.Path, err)

@@ -8,6 +8,12 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// format returns the format that the client has declared, or 0.
+func (c call) format() int {
+	format, _ := strconv.Atoi(c.Header.Get(api.FormatHeader))
+	return format
+}
+
 // putTopology replaces the topology, but preserves settings that an older client does not know.
 func (h *Handler) putTopology(c call) error {
 	body, err := readBody(c, maxBody, "application/json")
@@ -24,8 +30,7 @@ func (h *Handler) putTopology(c call) error {
 	if err := json.Unmarshal(body, &sent); err != nil {
 		return explainJSON(err)
 	}
-	format, _ := strconv.Atoi(c.Header.Get(api.FormatHeader)) // 0 if absent
-	unknown := api.UnknownSettings(format, func(name string) bool { return sent.Config[name] != nil })
+	unknown := api.UnknownSettings(c.format(), func(name string) bool { return sent.Config[name] != nil })
 	change := api.TopologyChange{Topology: t, Keep: unknown}
 	t, err = api.PutTopology.Run(c.Context(), h.opts.Service.Router, c.principal, change)
 	return answer(c, t, err)

@@ -35,3 +35,14 @@ func TestTopologyKeepsUnknownSettings(t *testing.T) {
 		}
 	}
 }
+
+func TestChildClusterOlderThanVersion1IsRefused(t *testing.T) {
+	t.Parallel()
+	c := start(t)
+	s, _, _ := c.Serve()
+	x := tlsCaller(t, c, s, nil, true)
+	for _, format := range []string{"", "4"} {
+		res := x.ask("POST", "/api/v1/clusters/register", "{}", header(api.FormatHeader, format))
+		isProblem(t, res, http.StatusConflict, api.KindConflict, "install.sh")
+	}
+}

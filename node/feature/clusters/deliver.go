@@ -147,9 +147,6 @@ type childAPI struct {
 	rights *auth.Rights
 }
 
-// errNoRoute is the response of a child that predates a kind of delivery.
-var errNoRoute = errors.New("piccolo on the child cluster is too old: upgrade it")
-
 // Do implements op.Doer.
 func (c childAPI) Do(ctx context.Context, method, path string, in, out any) (*time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, giveTimeout)
@@ -193,8 +190,6 @@ func (c childAPI) send(ctx context.Context, method, path, contentType string, bo
 		return err
 	case json.Unmarshal(text, &problem) == nil:
 		return problem.Err()
-	case res.StatusCode == http.StatusNotFound:
-		return errNoRoute
 	case len(text) == 0:
 		return errors.New(res.Status)
 	}

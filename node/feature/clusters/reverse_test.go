@@ -78,7 +78,7 @@ func TestAcceptingSideSendsRequests(t *testing.T) {
 	}
 }
 
-// A child of format 2 retires its connection after an upload.
+// A child may retire its connection while a response is open.
 func TestRetiredConnectionIsClosed(t *testing.T) {
 	t.Parallel()
 	child, parent := net.Pipe()

@@ -28,7 +28,7 @@ func TestExpectedBoardJoinsOnce(t *testing.T) {
 		return c.Master.Register(ctx, key.ID(), workload.Registration{
 			NodeID: key.ID(), Name: "raspberrypi", IP: "127.0.0.2", GossipPort: 7946, Role: topology.RoleSub, Token: token.Reveal(), CSR: csr,
 			Resources: topology.Resources{CPU: 4, Memory: 1024, Disk: 32}, Platform: topology.Platform{OS: "linux", Arch: "arm64"},
-			Hardware: h, Labels: map[string]string{"room": "any", "card": "7"},
+			Format: topology.Format, Hardware: h, Labels: map[string]string{"room": "any", "card": "7"},
 		})
 	}
 	expect := func(f putFlags) error { _, err := runPut(ctx, admin, f); return err }

@@ -173,7 +173,7 @@ func remedies(l loss.Loss) (lines []string) {
 }
 
 // AfterDrain describes what switching a node off would do once it is drained. It returns "" if that is harmless, or if
-// the masters are too old to know.
+// the masters cannot say.
 func AfterDrain(ctx context.Context, c op.Doer, node string) string {
 	f, err := Get.Call(ctx, c, ForecastQuery{Node: node, Drained: true})
 	if err != nil || len(f.Nodes) != 1 {

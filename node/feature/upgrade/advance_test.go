@@ -27,7 +27,7 @@ type world struct {
 func newWorld(names ...string) *world {
 	w := &world{cluster: cluster{leader: "m1", now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}}
 	for _, name := range names {
-		n := topology.Node{ID: name, Name: name, Role: topology.RoleSub, Version: "v1", Format: 1, Status: topology.StatusReady, Platform: topology.Platform{Arch: "arm64"}}
+		n := topology.Node{ID: name, Name: name, Role: topology.RoleSub, Version: "v1", Format: topology.OldestFormat, Status: topology.StatusReady, Platform: topology.Platform{Arch: "arm64"}}
 		if name[0] == 'm' {
 			n.Role, n.Seat = topology.RoleMaster, topology.SeatVoter
 		}
@@ -128,13 +128,25 @@ func TestOneSubUpgradesBeforeTheMasters(t *testing.T) {
 	}
 }
 
+func TestNodeOlderThanVersion1IsNotUpgraded(t *testing.T) {
+	w := newWorld("m1", "s1")
+	w.get("s1").Format = topology.OldestFormat - 1
+	if _, err := w.plan(manifest(), nil); !errors.Is(err, topology.ErrOutdated) {
+		t.Errorf("got %v, want ErrOutdated", err)
+	}
+	w.get("s1").Reasons = topology.Reasons{topology.ReasonUnreachable}
+	u, err := w.plan(manifest(), nil)
+	if err != nil || u.Steps[1].State != upgradeplan.StepSkipped || !strings.Contains(u.Steps[1].Message, "install.sh") {
+		t.Errorf("while it is lost: got %+v, %v, want it skipped with the remedy", u.Steps, err)
+	}
+}
+
 func TestImpossibleUpgradesAreRefused(t *testing.T) {
 	for want, change := range map[string]func(*world, *release.Manifest){
 		"no tarball for armv6, which s1 needs": func(w *world, _ *release.Manifest) {
 			w.get("s1").Platform = topology.Platform{Arch: "arm", Variant: "v6"}
 		},
-		"on s1 is too old to upgrade itself":    func(w *world, _ *release.Manifest) { w.get("s1").Format = 0 },
-		"too old to be upgraded to v2 directly": func(_ *world, m *release.Manifest) { m.OldestFormat = 2 },
+		"too old to be upgraded to v2 directly": func(_ *world, m *release.Manifest) { m.OldestFormat = topology.OldestFormat + 1 },
 	} {
 		w, m := newWorld("m1", "s1"), manifest()
 		change(w, &m)

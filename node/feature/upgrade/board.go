@@ -56,7 +56,7 @@ func (r Root) Check(o upgradeplan.UpgradeOrder, built, now time.Time) error {
 // answerTime is the timeout for collecting one sample.
 const answerTime = 10 * time.Second
 
-// sampleBoard queries systemd, the kernel and the daemon. It uses only requests that every release supports.
+// sampleBoard queries systemd, the kernel and the daemon. It uses only requests that the previous release supports.
 func sampleBoard(ctx context.Context, socket string) (s sample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()

@@ -104,8 +104,7 @@ func runStart(ctx context.Context, c op.Doer, f startFlags) (none op.Output, _ e
 	}
 	u, err := api.StartUpgrade.Call(ctx, c, api.UpgradeStart{Request: request, DryRun: true})
 	if isKind(err, api.KindNotFound) {
-		return none, api.Conflictf("piccolo on this master is too old to upgrade itself").
-			WithHint("run `piccolo upgrade ssh USER@BOARD…` once to upgrade such nodes")
+		return none, topology.Compatible("this master", 0) // only format 0 lacks the route
 	} else if err != nil {
 		return none, err
 	}
@@ -167,10 +166,6 @@ type backFlags struct {
 
 func runBack(ctx context.Context, c op.Doer, f backFlags) (op.Output, error) {
 	switch u, err := api.UndoUpgrade.Call(ctx, c, api.UpgradeOptions{DryRun: f.DryRun}); {
-	case f.DryRun && isKind(err, api.KindInvalid): // the master rejected the request's only parameter
-		return op.Output{}, api.Conflictf("piccolo on this master is too old for a dry run of a rollback; " +
-			"nothing was changed").
-			WithHint("run `piccolo upgrade status` to see each node's previous version")
 	case err != nil:
 		return op.Output{}, err
 	case !f.DryRun:

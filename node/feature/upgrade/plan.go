@@ -72,7 +72,6 @@ func (c cluster) plan(m release.Manifest, except []string) (upgradeplan.Upgrade,
 			return u, topology.Invalidf("cannot exclude node %q: not found", topology.Shorten(name))
 		}
 	}
-	var old []string
 	for _, b := range c.boards {
 		s := upgradeplan.UpgradeStep{
 			Node:  b.ID,
@@ -89,8 +88,11 @@ func (c cluster) plan(m release.Manifest, except []string) (upgradeplan.Upgrade,
 			s.Message = "excluded"
 		case b.Lost() && b.Role != topology.RoleMaster:
 			s.Message = lostMessage
-		case b.Format < 1:
-			old = append(old, b.Name)
+			if b.Format < topology.OldestFormat {
+				s.Message = "node lost, and older than version 1.0: install the release there with install.sh"
+			}
+		case b.Format < topology.OldestFormat:
+			return u, topology.Compatible(b.Name, b.Format)
 		case b.Format < m.OldestFormat:
 			return u, refusal{
 				message: fmt.Sprintf("%s on %s is too old to be upgraded to %s directly", b.Version, b.Name, m.Version),
@@ -107,12 +109,6 @@ func (c cluster) plan(m release.Manifest, except []string) (upgradeplan.Upgrade,
 			u.Tarballs[arch] = upgradeplan.UpgradeTarball{Digest: t.Digest, Size: t.Size, UnpackedSize: t.UnpackedSize}
 		}
 		u.Steps = append(u.Steps, s)
-	}
-	if len(old) > 0 {
-		return u, refusal{
-			message: "piccolo on " + strings.Join(old, ", ") + " is too old to upgrade itself",
-			hint:    "run `piccolo upgrade ssh USER@BOARD…` once to upgrade these nodes",
-		}
 	}
 	c.sort(u.Steps)
 	return u, nil

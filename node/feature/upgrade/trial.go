@@ -76,6 +76,14 @@ func (t Trial) Encode() []byte {
 // Active reports whether the trial has begun and not ended.
 func (t Trial) Active() bool { return t.Phase == Begun || t.Phase == Trying || t.Phase == Reverting }
 
+// Result returns the version that the trial has left installed.
+func (t Trial) Result() string {
+	if t.Phase == Passed {
+		return t.Version
+	}
+	return t.Before.Version
+}
+
 // Root is the root of the node's file system. It is "/" except in tests.
 type Root string
 

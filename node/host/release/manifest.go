@@ -25,7 +25,7 @@ type Manifest struct {
 	Time time.Time `json:"time"`
 	// Format is the binary's topology.Format.
 	Format int `json:"format"`
-	// OldestFormat is the lowest format from which a cluster may be upgraded to this release.
+	// OldestFormat is the binary's topology.OldestFormat.
 	OldestFormat int `json:"oldest_format"`
 	// Store is the version of etcd, as major.minor.
 	Store string `json:"store"`

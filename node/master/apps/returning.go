@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// returnTime is the minimum time that a returning node gets to report. Masters before format 5 announce only that a
-// node has attached, not whether it has reported. It also limits returnWait.
+// returnTime is the minimum time that a returning node gets to report. It also limits returnWait.
 const returnTime = 5 * time.Second
 
 // returningNodes holds the nodes whose stored report may date from before a power cut. Such a report shows containers

@@ -26,6 +26,8 @@ type Cluster interface {
 	LastHeard(n topology.Node) *time.Time
 	// HasBadLinks reports whether the node has an active degraded-link alert.
 	HasBadLinks(node string) bool
+	// Attached reports whether the node has a session with any master.
+	Attached(node string) bool
 	// CheckMasterFormat returns an error if a node's version is too old for the data that masters store.
 	CheckMasterFormat(n topology.Node) error
 	// Raise activates an alert until Clear is called.

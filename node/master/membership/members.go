@@ -123,7 +123,7 @@ func (o *leaderTerm) reconcile(ctx context.Context) (again time.Duration, err er
 	if !settled {
 		again = loop.Earlier(again, membersPause)
 	}
-	if held != nil {
+	if held != nil || o.m.awaitsVersion() {
 		again = loop.Earlier(again, membersAgain)
 	}
 	return again, held

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"piccolo.io/piccolo/node/host/wake"
@@ -101,7 +102,8 @@ func (o *leaderTerm) demoteOutdated(ctx context.Context) (did bool, err error) {
 		if !staysMaster(n) || n.Lost() {
 			return nil
 		}
-		return o.m.opts.Cluster.CheckMasterFormat(n)
+		attached := o.m.opts.Cluster.Attached(n.ID)
+		return cmp.Or(tooOld(n, attached, o.m.opts.Nodes.Masters()), o.m.opts.Cluster.CheckMasterFormat(n))
 	}
 	for _, n := range o.m.opts.Nodes.Masters() {
 		why := outdated(n)
@@ -115,6 +117,27 @@ func (o *leaderTerm) demoteOutdated(ctx context.Context) (did bool, err error) {
 		return true, o.assignRole(ctx, n.ID, topology.RoleSub, why.Error(), stillOutdated)
 	}
 	return false, nil
+}
+
+// tooOld returns an error if a master runs a release below topology.OldestFormat, and most masters do not.
+//
+// The record alone does not show that: after a new release was installed on a stopped cluster, it keeps the old format
+// until the master attaches. And a single new master must not take a cluster away from masters that serve its nodes.
+func tooOld(n topology.Node, attached bool, masters []topology.Node) error {
+	current := slices.DeleteFunc(slices.Clone(masters), recordedTooOld)
+	if !attached || 2*len(current) <= len(masters) {
+		return nil
+	}
+	return topology.Compatible(n.Name, n.Format)
+}
+
+func recordedTooOld(n topology.Node) bool { return n.Format < topology.OldestFormat }
+
+// awaitsVersion reports whether a master may yet turn out to be too old. No event signals its session.
+func (m *Manager) awaitsVersion() bool {
+	return slices.ContainsFunc(m.opts.Nodes.Masters(), func(n topology.Node) bool {
+		return recordedTooOld(n) && !n.Lost() && !m.opts.Cluster.Attached(n.ID)
+	})
 }
 
 // replaceMaster demotes a lost master. It removes the store member first, which fails if quorum would be lost. If the

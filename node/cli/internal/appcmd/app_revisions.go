@@ -78,7 +78,7 @@ func (a *Commands) diffPage(w io.Writer, d api.AppDiff) {
 	}
 }
 
-// summaryOr returns the summary of a diff, or the diff itself if the master is too old to summarize it.
+// summaryOr returns the summary of a diff, or the diff itself if it has none.
 func summaryOr(summary, diff []workload.Difference) []workload.Difference {
 	if len(summary) == 0 {
 		return diff

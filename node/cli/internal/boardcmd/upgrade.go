@@ -18,7 +18,7 @@ func (a *Commands) UpgradeCommands() []kit.Command {
 	return []kit.Command{{
 		Path:     "upgrade ssh",
 		Synopsis: "[USER@]HOST[:PORT]…",
-		Usage:    "upgrade nodes over SSH if their piccolo is too old to upgrade itself",
+		Usage:    "upgrade nodes over SSH, one at a time",
 		Help: "Connects like `piccolo install` and runs `piccolo upgrade board` on one node at a time, " +
 			"in the usual upgrade order. Stops at the first node that fails; run the same command again to resume.",
 		Examples: []string{"piccolo upgrade ssh pi@10.0.0.11 pi@10.0.0.12 --release dist"},
@@ -29,8 +29,7 @@ func (a *Commands) UpgradeCommands() []kit.Command {
 	}, {
 		Path:  "upgrade board",
 		Usage: "upgrade only this node, with the same health checks and rollback (requires root)",
-		Help: "Use this on a node whose piccolo is too old to upgrade itself, " +
-			"by running the new release's binary there. " +
+		Help: "Run it with the new release's binary. " +
 			"It does not check whether the cluster can tolerate the node's restart.",
 		Examples: []string{"piccolo upgrade board --release /root/dist", "piccolo upgrade board --back"},
 		Flags: slices.Concat(releaseFlags(), gateFlags(), []ucli.Flag{

@@ -69,7 +69,7 @@ func (a *Commands) upgradeBoard(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := a.snapshotIfMaster(c.Context); err != nil {
+	if err := a.prepareDaemon(c.Context, c.Bool("back")); err != nil {
 		return err
 	}
 	if err := thisBoard.Begin(c.Context, t); err != nil {
@@ -80,16 +80,31 @@ func (a *Commands) upgradeBoard(c *ucli.Context) error {
 	return a.awaitTrial(c.Context)
 }
 
-// snapshotIfMaster requests and discards a backup, which makes a master of any release save a snapshot of its store.
-func (a *Commands) snapshotIfMaster(ctx context.Context) error {
+// prepareDaemon checks that neither the running version nor the one to return to is too old. It then requests and
+// discards a backup, which makes a master save a snapshot of its store.
+func (a *Commands) prepareDaemon(ctx context.Context, back bool) error {
 	conn, err := a.DialLocal()
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	status, err := conn.Stale().Status(ctx)
-	if err != nil || status.Value.Self.Role != topology.RoleMaster {
+	if err != nil {
 		return a.NoDaemon(err)
+	}
+	self := status.Value.Self
+	// The record describes the daemon only if it has the daemon's version. A node that has never attached has none.
+	if n, err := conn.Stale().Node(ctx, self.ID); err == nil && n.Value.Version == self.Version {
+		if err := topology.Compatible(self.Name, n.Value.Format); err != nil {
+			return err
+		}
+	}
+	if last, _ := thisBoard.Trial(); back && last.Result() != self.Version { // boardTrial has read it
+		return api.Conflictf("%s was installed by hand, and the saved binary may be too old to follow it", self.Version).
+			WithHint("use install.sh to install the previous release")
+	}
+	if self.Role != topology.RoleMaster {
+		return nil
 	}
 	if err := conn.SaveBackup(ctx, io.Discard); err != nil {
 		return fmt.Errorf("cannot save a snapshot before the upgrade: %w", err)

@@ -31,8 +31,8 @@ type Upgraded struct {
 	To      string        `json:"to"`
 }
 
-// Upgrade installs o.Release on nodes that cannot upgrade themselves, one at a time and in rolling upgrade order. It
-// runs `piccolo upgrade board` with the given flags on each node. Unlike Run, it stops at the first failure.
+// Upgrade installs o.Release on nodes, one at a time and in rolling upgrade order.
+// It runs `piccolo upgrade board` with the given flags on each node. Unlike Run, it stops at the first failure.
 func Upgrade(ctx context.Context, o Options, flags []string) ([]Upgraded, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
@@ -117,6 +117,10 @@ func (r *run) awaitMasters(ctx context.Context, boards []*target) (leader string
 			return "", during("list the masters through "+b.Address, err)
 		}
 		for _, n := range nodes {
+			installed := func(b *target) bool { return b.member().ID == n.ID && b.facts.program.Version == n.Version }
+			if err := topology.Compatible(n.Name, n.Format); err != nil && slices.ContainsFunc(boards, installed) {
+				return "", backoff.Permanent(err)
+			}
 			seated := n.Seat == topology.SeatVoter || n.Seat == topology.SeatStandby
 			if n.Role == topology.RoleMaster && (n.Lost() || !seated) {
 				return "", api.Unavailablef("master %s is unavailable", n.Name).

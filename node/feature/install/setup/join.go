@@ -381,7 +381,7 @@ func (e *enrolment) greet(ctx context.Context) (time.Time, error) {
 		return time.Time{}, greetError(err)
 	}
 	e.roundTrip = time.Duration(roundTrip.Load())
-	e.seen, _ = netip.ParseAddrPort(resp.Header.Get(workload.ClientAddressHeader)) // older masters do not send it
+	e.seen, _ = netip.ParseAddrPort(resp.Header.Get(workload.ClientAddressHeader)) // zero if it is absent
 	at, err := http.ParseTime(resp.Header.Get("Date"))
 	if err = errors.Join(err, resp.Body.Close()); err != nil {
 		return time.Time{}, fmt.Errorf("%w: %w", pki.ErrNotPiccolo, err)

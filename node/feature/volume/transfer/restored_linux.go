@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// recordComment starts each PAX comment with a piece of the last delivery's version. Tar programs and older nodes
+	// recordComment starts each PAX comment with a piece of the last delivery's version. Tar programs
 	// ignore comments. recordPiece is the size of a piece: package tar reads no header above 1 MiB.
 	recordComment = "piccolo-files "
 	recordPiece   = 512 << 10

@@ -31,7 +31,7 @@ func (s Space) Plus(other Space) Space {
 
 // Needs returns the space that a copy of the place takes.
 func (u Usage) Needs() Space {
-	if u.Taken == (Space{}) { // nodes before format 5 report only the lengths of the files
+	if u.Taken == (Space{}) { // it was not measured
 		return Space{Bytes: u.Bytes}
 	}
 	return u.Taken

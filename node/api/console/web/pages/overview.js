@@ -5,13 +5,6 @@ import { isDegraded, loadColumns, NodeLink, NodeState, roleOf, useNodes } from '
 const maxProblems = 10;
 const inTrouble = (app) => ['warn', 'bad'].includes(toneOf(appState(app))) || app.state === 'RollingBack';
 
-// overviewOf returns the problems and the advice. A node before format 5 sends only the lists that they are merged from.
-function overviewOf({ overview, down = [], alerts, advice }) {
-  if (overview) return { problems: [], advice: [], ...overview };
-  const outages = down.filter((message) => !alerts.some((alert) => alert.message === message));
-  return { problems: [...outages.map((message) => ({ severity: 'error', message })), ...alerts], advice };
-}
-
 // verdict summarizes the cluster's health. It only counts the problems, which are listed below it.
 function verdict({ self, nodes, apps, problems, lostSince, stale }) {
   if (lostSince) return { tone: 'idle', title: 'Cluster state unknown', findings: ['this page has no connection to the cluster'] };
@@ -107,7 +100,7 @@ export default function Overview() {
   const nodes = useNodes();
   if (!status || !nodes || !styled) return html`<${Page} title="Overview"><${Loading} /><//>`;
   const { alerts, self, cluster } = status;
-  const { problems, advice } = overviewOf(status);
+  const { problems, advice } = { problems: [], advice: [], ...status.overview };
   const idle = instances.filter((i) => i.container && isIdle(i)).length;
   return html`
     <${Page} title="Overview" lead="Cluster ${cluster.name} (${cluster.type})">
