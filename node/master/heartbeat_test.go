@@ -373,6 +373,7 @@ func TestOutdatedNodeCannotBecomeAMaster(t *testing.T) {
 	b := c.ready("kitchen")
 	app := workload.App{Name: "shop", Services: []workload.Service{{Name: "web", Mode: workload.ModeReplicated, Spec: workload.ContainerSpec{Image: "a:1"}}}}
 	app.Services[0].Disposable = []string{"/cache"}
+	c.change(c.self, func(n *topology.Node) { n.Format = topology.Format })
 	if _, _, err := c.Apps().PutApp(t.Context(), app, apps.Change{By: "admin", Reason: "deploy"}); err != nil {
 		t.Fatal(err)
 	}

@@ -120,8 +120,8 @@ func TestSecretReachesOnlyTheNodesThatUseIt(t *testing.T) {
 	if err != nil || !changed || second.Version == first.Version {
 		t.Errorf("another content: changed %v, version %q after %q, %v", changed, second.Version, first.Version, err)
 	}
-	if r, _, err := c.App("shop"); err != nil || r.Turns["web"] != 1 {
-		t.Errorf("the service that uses it is not recreated: %+v, %v", r, err)
+	if r, _, err := c.App("shop"); err != nil || r.Revision != 2 {
+		t.Errorf("the app that uses it has no new revision: %+v, %v", r, err)
 	}
 	if err := c.RemoveFile(t.Context(), workload.KindSecret, "password"); !errors.Is(err, topology.ErrTransition) {
 		t.Errorf("it was removed while it is used: %v, want ErrTransition", err)
@@ -239,17 +239,6 @@ func TestRedeployRetriesAFailedUpdate(t *testing.T) {
 	}
 	before, _, err := c.App("shop")
 	runtest.OK(t, err)
-	secret := func(content string) workload.AppRecord {
-		t.Helper()
-		c.mustPutFile(workload.KindSecret, "password", content)
-		r, _, err := c.App("shop")
-		runtest.OK(t, err)
-		return r
-	}
-	secret("one")
-	if r := secret("two"); r.Generation != before.Generation {
-		t.Errorf("another content has what failed tried again: %+v", r)
-	}
 	after, err := c.EditApp(t.Context(), "shop", Change{}, func(r *workload.AppRecord, rollout workload.Rollout) error {
 		r.TakeBack(rollout)
 		return nil

@@ -157,7 +157,7 @@ func TestAppsShareANamedNetwork(t *testing.T) {
 		a.Networks["front"] = n
 		return a
 	}
-	runtest.OK(t, c.deploy(joins("old", "lan", workload.Network{})))
+	c.mustPutApp(joins("old", "lan", workload.Network{})) // as format 0 stored it
 	c.newNodes()
 	report := workload.Report{Node: "n-board", Complete: true, Networks: []string{"lan", "made", "podman"}}
 	putRow(c.t, c.opts.Reports, report.Node, report)
