@@ -62,6 +62,7 @@ type createRequest struct {
 	StopTimeout        *uint                 `json:"stop_timeout,omitempty"`
 	Sysctl             map[string]string     `json:"sysctl,omitempty"`
 	Terminal           *bool                 `json:"terminal,omitempty"`
+	Umask              string                `json:"umask,omitempty"`
 	Unmask             []string              `json:"unmask,omitempty"`
 	UnsetEnv           []string              `json:"unsetenv,omitempty"`
 	User               string                `json:"user,omitempty"`

@@ -75,6 +75,7 @@ type Spec struct {
 	Ulimits     map[string]Ulimit // by name without RLIMIT_, such as "nofile"
 	ShmSize     int64             // bytes; 0: 64 MiB
 	OOMScoreAdj int               // -1000 to 1000
+	Umask       string            // octal; default: 0022
 	Limits      Limits
 
 	// Health is the container's health check, or nil for the image's. A HealthChecker runs it.
@@ -200,6 +201,7 @@ func (s Spec) resources(g *createRequest) error {
 	if s.ShmSize > 0 && !s.IPCHost {
 		g.ShmSize = &s.ShmSize
 	}
+	g.Umask = s.Umask
 	if s.OOMScoreAdj != 0 {
 		g.OOMScoreAdj = &s.OOMScoreAdj
 	}

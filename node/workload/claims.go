@@ -31,7 +31,11 @@ func (a App) Claims(c NameClaim) bool {
 }
 
 func namesOf(s Service, use NetworkUse) (out []string) {
-	for _, name := range append([]string{s.Name, s.Spec.Hostname}, use.Aliases...) {
+	names := append([]string{s.Name, s.Spec.Hostname}, use.Aliases...)
+	if use.NoServiceName {
+		names = names[1:]
+	}
+	for _, name := range names {
 		if name != "" {
 			out = append(out, CleanHost(name))
 		}

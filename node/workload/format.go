@@ -23,6 +23,13 @@ func (r *Requirement) need(format int, key string, used bool) {
 func (r *Requirement) instance(i Instance) {
 	adopted := func(m Mount) bool { return i.Volumes[m.Source].Adopted }
 	r.need(AnonymousFormat, "a protected anonymous volume", slices.ContainsFunc(i.Spec.Mounts, adopted))
+	r.need(6, "umask", i.Spec.Umask != "")
+	unnamed := func(use NetworkUse) bool { return use.NoServiceName }
+	r.need(6, "use_service_name_alias", slices.ContainsFunc(i.Spec.Networks, unnamed))
+	for _, h := range i.Spec.PreStart {
+		r.need(6, "umask, ulimits or shm_size in a hook", h.Umask != "" || len(h.Ulimits) > 0 || h.ShmSize != 0)
+		r.need(6, "a hook that clears a key of its service", len(h.Cleared) > 0)
+	}
 }
 
 // service is like instance, for fields that only masters read.

@@ -37,6 +37,13 @@ type Hook struct {
 	SecurityOpt []string `json:"security_opt,omitempty"`
 	ReadOnly    bool     `json:"read_only,omitempty"`
 	Limits      Amount   `json:"limits,omitzero"`
+
+	Ulimits map[string]Ulimit `json:"ulimits,omitempty"`
+	ShmSize int64             `json:"shm_size,omitempty"`
+	Umask   string            `json:"umask,omitempty"`
+	// Cleared lists the Compose keys whose empty value replaces the service's: privileged, read_only, user and
+	// working_dir.
+	Cleared []string `json:"cleared,omitempty"`
 	// Isolated means that the step inherits only what the containers of a pod share: the network, the host name, the
 	// namespaces and the groups.
 	Isolated bool `json:"isolated,omitempty"`
@@ -139,6 +146,9 @@ func (h Hook) spec(image string) ContainerSpec {
 		SecurityOpt: h.SecurityOpt,
 		ReadOnly:    h.ReadOnly,
 		Limits:      h.Limits,
+		Ulimits:     h.Ulimits,
+		ShmSize:     h.ShmSize,
+		Umask:       h.Umask,
 	}
 }
 
@@ -165,17 +175,23 @@ func (s ContainerSpec) Step(step int) ContainerSpec {
 	if h.Isolated {
 		return out
 	}
-	if h.Image == "" { // another image may have neither
+	inherits := func(key string) bool { return !slices.Contains(h.Cleared, key) }
+	if h.Image == "" && inherits("user") { // another image may not have it
 		out.User = cmp.Or(h.User, s.User)
+	}
+	if h.Image == "" && inherits("working_dir") {
 		out.WorkingDir = cmp.Or(h.WorkingDir, s.WorkingDir)
 	}
 	out.Devices = s.Devices
 	out.CDI = s.CDI
-	out.Ulimits = s.Ulimits
-	out.ShmSize = s.ShmSize
+	out.ShmSize = cmp.Or(h.ShmSize, s.ShmSize)
+	out.Umask = cmp.Or(h.Umask, s.Umask)
 	out.Limits = cmp.Or(h.Limits, s.Limits)
-	out.Privileged = h.Privileged || s.Privileged
-	out.ReadOnly = h.ReadOnly || s.ReadOnly
+	out.Privileged = h.Privileged || s.Privileged && inherits("privileged")
+	out.ReadOnly = h.ReadOnly || s.ReadOnly && inherits("read_only")
+	if len(out.Ulimits) == 0 {
+		out.Ulimits = s.Ulimits
+	}
 	if len(out.CapAdd) == 0 {
 		out.CapAdd = s.CapAdd
 	}

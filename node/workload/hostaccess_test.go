@@ -58,8 +58,8 @@ func TestEveryFieldIsJudged(t *testing.T) {
 		reflect.TypeFor[ContainerSpec](): `Privileged NetworkMode PIDMode IPCMode Devices Annotations OOMScoreAdj Ports Mounts CapAdd SecurityOpt Sysctls Logging
 			Image PullPolicy Platform Command Entrypoint Env Labels Hostname Domainname User GroupAdd WorkingDir TTY StdinOpen Init Expose Networks ExtraHosts
 			DNS DNSSearch DNSOptions Secrets Configs CapDrop ReadOnly Ulimits ShmSize Limits Reservations Health Live Ready Restart StopSignal StopGrace StopAfter Turn Templates
-			Egress CDI PreStart PostStart PreStop`,
-		reflect.TypeFor[Hook]():    "Privileged CapAdd SecurityOpt Command User WorkingDir Env Image Entrypoint CapDrop ReadOnly Limits Isolated Timeout",
+			Egress CDI Umask PreStart PostStart PreStop`,
+		reflect.TypeFor[Hook]():    "Privileged CapAdd SecurityOpt Command User WorkingDir Env Image Entrypoint CapDrop ReadOnly Limits Isolated Timeout Ulimits ShmSize Umask Cleared",
 		reflect.TypeFor[Mount]():   "Type Source ReadOnly SELinux Target Size Mode Options Propagation CreatePath NoCopy Subpath Group Scratch Step Delivery",
 		reflect.TypeFor[Volume]():  "Name External Driver DriverOpts Labels Floating Adopted",
 		reflect.TypeFor[Network](): "Name Driver DriverOpts Subnets External Internal Labels IPv6 Gateways Number OfApp",

@@ -25,7 +25,8 @@ type Name struct {
 func (i Instance) Aliases(use NetworkUse) []string {
 	out := slices.Clone(use.Aliases)
 	add := func(name string) {
-		if name != i.Service && !slices.Contains(out, name) {
+		isServiceName := name == i.Service && !use.NoServiceName
+		if !isServiceName && !slices.Contains(out, name) {
 			out = append(out, name)
 		}
 	}
@@ -69,7 +70,8 @@ func (n ClusterNetwork) Names(i Instance) iter.Seq[Name] {
 		}
 		for _, own := range []bool{true, false} {
 			for _, at := range reached {
-				if (at.Service.App == i.App) == own && !emit(at.Service.Name, at) {
+				hasName := (at.Service.App == i.App) == own && !at.Service.on(at.Network).NoServiceName
+				if hasName && !emit(at.Service.Name, at) {
 					return
 				}
 			}
@@ -77,7 +79,7 @@ func (n ClusterNetwork) Names(i Instance) iter.Seq[Name] {
 				if (at.Service.App == i.App) != own {
 					continue
 				}
-				for _, alias := range at.Service.aliasesOn(at.Network) {
+				for _, alias := range at.Service.on(at.Network).Aliases {
 					if (own || !n.reserved(alias)) && !emit(alias, at) {
 						return
 					}
@@ -107,13 +109,13 @@ func (n ClusterNetwork) reached(i Instance) []Name {
 	return append(own, others...)
 }
 
-func (v *NetworkService) aliasesOn(network int) []string {
+func (v *NetworkService) on(network int) ServiceNetwork {
 	for _, on := range v.Networks {
 		if on.Number == network {
-			return on.Aliases
+			return on
 		}
 	}
-	return nil
+	return ServiceNetwork{}
 }
 
 // reserved reports whether an alias of another app must not override the name.

@@ -90,11 +90,17 @@ type ServiceNetwork struct {
 	Number int `json:"number"`
 	// Aliases are names in addition to the service name.
 	Aliases []string `json:"aliases,omitempty"`
+	// NoServiceName is that of the service's NetworkUse.
+	NoServiceName bool `json:"no_service_name,omitempty"`
 }
 
 // NamesOn returns the service's names on one of its networks.
 func (v NetworkService) NamesOn(at ServiceNetwork) []string {
-	return append([]string{v.Name, v.Name + "." + v.App}, at.Aliases...)
+	names := append([]string{v.Name, v.Name + "." + v.App}, at.Aliases...)
+	if at.NoServiceName {
+		return names[1:]
+	}
+	return names
 }
 
 // Endpoint is an instance that can receive its service's traffic.

@@ -75,6 +75,8 @@ type ContainerSpec struct {
 	ShmSize int64             `json:"shm_size,omitempty"` // bytes
 	// OOMScoreAdj ranges from -1000 to 1000.
 	OOMScoreAdj int `json:"oom_score_adj,omitempty"`
+	// Umask has four octal digits, or is empty for Podman's default.
+	Umask string `json:"umask,omitempty"`
 
 	Limits       Amount `json:"limits,omitzero"`
 	Reservations Amount `json:"reservations,omitzero"`
@@ -170,6 +172,8 @@ type NetworkUse struct {
 	IPv4Address string   `json:"ipv4_address,omitempty"`
 	IPv6Address string   `json:"ipv6_address,omitempty"`
 	MACAddress  string   `json:"mac_address,omitempty"`
+	// NoServiceName means that the service name alone does not resolve on this network. SERVICE.APP still does.
+	NoServiceName bool `json:"no_service_name,omitempty"`
 	// Cluster means that the network is part of the cluster network and spans all nodes. The masters set it.
 	Cluster bool `json:"cluster,omitempty"`
 }

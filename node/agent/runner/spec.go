@@ -106,6 +106,7 @@ func specOf(cluster string, i workload.Instance, files Files) (podman.Spec, erro
 		Sysctls:     s.Sysctls,
 		ShmSize:     s.ShmSize,
 		OOMScoreAdj: s.OOMScoreAdj,
+		Umask:       s.Umask,
 		Limits:      podman.Limits{CPU: s.Limits.CPU, Memory: s.Limits.Memory, PIDs: s.Limits.PIDs},
 		StopSignal:  s.StopSignal,
 		StopTimeout: time.Duration(s.StopGrace),
@@ -230,6 +231,9 @@ func aliases(i workload.Instance, n workload.NetworkUse) []string {
 		return nil
 	}
 	out := []string{i.Service, i.Service + "." + i.App}
+	if n.NoServiceName {
+		out = out[1:]
+	}
 	for _, a := range i.Aliases(n) {
 		if !slices.Contains(out, a) {
 			out = append(out, a)

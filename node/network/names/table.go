@@ -54,7 +54,7 @@ func (t *Table) Lookup(name string, from netip.Addr) (addresses []netip.Addr, kn
 		if tasks && each.Service == nil && strings.EqualFold(n.Name, service) {
 			each = n
 		}
-		if addresses == nil && n.Name == n.Service.Name {
+		if service, _, _ := strings.Cut(n.Name, "."); addresses == nil && service == n.Service.Name {
 			addresses = t.replica(n, name)
 		}
 	}

@@ -330,8 +330,9 @@ func (r Record) Network(
 					continue
 				}
 				v.Networks = append(v.Networks, workload.ServiceNetwork{
-					Number:  number,
-					Aliases: aliases(a.Name, s, use),
+					Number:        number,
+					Aliases:       aliases(a.Name, s, use),
+					NoServiceName: use.NoServiceName,
 				})
 				named := appNetwork(a.Name, use.Name, n, number)
 				named.Internal = n.Internal || networks[number].Internal

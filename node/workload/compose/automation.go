@@ -169,7 +169,7 @@ func (s *service) rules(value any) {
 		s.out.Rules = append(s.out.Rules, r)
 		s.advise(r, extension, "rules", index(i))
 	}
-	if s.out.IsJob() && s.in.Restart == "" && (s.in.Deploy == nil || s.in.Deploy.RestartPolicy == nil) {
+	if s.out.IsJob() && restartName(s.in) == "" {
 		s.out.Spec.Restart.Policy = workload.RestartNo
 	}
 }

@@ -57,8 +57,10 @@ func confine(o *loader.Options) {
 			return path, nil
 		}
 	}
-	// Watch is unsupported, and compose-go would resolve symlinks in the path.
-	casts["services.*.develop.watch.*.path"] = func(string) (any, error) { return ".", nil }
+	// Watch is unsupported, and compose-go would resolve symlinks in the path. It reads x-develop as develop.
+	for _, pattern := range []tree.Path{"services.*.develop.watch.*.path", "services.*.x-develop.watch.*.path"} {
+		casts[pattern] = func(string) (any, error) { return ".", nil }
+	}
 	o.Interpolate.TypeCastMapping = casts
 }
 
@@ -71,27 +73,23 @@ func (refuseOutside) Load(_ context.Context, path string) (string, error) { retu
 
 func (refuseOutside) Dir(path string) string { return path }
 
-// mayReadFiles reports whether all env and label files of the model's services are inside the folder and within the
+// mayReadFiles reports whether all env and label files of the model's containers are inside the folder and within the
 // size limit. It records an error for each that is not.
 func (p *project) mayReadFiles(model map[string]any) bool {
 	may := true
-	services, _ := model["services"].(map[string]any)
-	for _, name := range slices.Sorted(maps.Keys(services)) {
-		service, _ := services[name].(map[string]any)
+	for _, c := range containers(model) {
 		for _, key := range []string{"env_file", "label_file"} {
-			entries, isList := service[key].([]any)
-			if !isList && service[key] != nil {
-				entries = []any{service[key]}
-			}
+			entries, _ := c.keys[key].([]any)
+			at := append(slices.Clip(c.path), key)
 			for _, entry := range entries {
 				if long, ok := entry.(map[string]any); ok {
 					entry = long["path"]
 				}
 				if path, ok := entry.(string); p.folder != "" && (!ok || !p.folder.has(path) && !staysInside(path)) {
-					p.fail("refers to a file that was not uploaded", outsideHint, "services", name, key)
+					p.fail("refers to a file that was not uploaded", outsideHint, at...)
 					may = false
 				} else if err := p.checkSize(path); err != nil {
-					p.fail(err.Error(), "", "services", name, key)
+					p.fail(err.Error(), "", at...)
 					may = false
 				} else {
 					p.inputs.serviceFiles = append(p.inputs.serviceFiles, path)

@@ -20,7 +20,7 @@ import (
 
 // convert builds the app from the merged model and records any findings. It reports whether it produced an app.
 func (p *project) convert(model map[string]any) bool {
-	raw := extractRawEnvFiles(model)
+	p.rawEnvFiles = extractRawEnvFiles(model)
 	err := guarded(func() (err error) {
 		p.compose, err = loader.ModelToProject(model, p.opts, p.details)
 		return err
@@ -61,16 +61,17 @@ func (p *project) convert(model map[string]any) bool {
 		taken[name] = written
 	}
 	p.loadDeployed()
+	p.checkTildes()
 	p.planSpace()
 	services, _ := model["services"].(map[string]any)
 	for _, written := range slices.Sorted(maps.Keys(p.compose.Services)) {
 		s := &service{project: p, in: p.compose.Services[written], written: written}
 		s.out.Name = p.names[written]
-		if files := raw[written]; files != nil {
-			s.readEnvFiles(files)
-		}
+		keys, _ := services[written].(map[string]any)
+		s.readEnvFiles()
 		s.convert()
-		s.hooks(services[written])
+		s.hooks(keys)
+		s.triggers(keys)
 		s.out.Placement.Constraints = append(s.out.Placement.Constraints, s.architectures...)
 		p.app.Services = append(p.app.Services, s.out)
 	}
@@ -155,7 +156,7 @@ func (p *project) jobs() {
 				continue
 			}
 			written := p.compose.Services[p.written(job.Name)]
-			if written.Restart == "" && (written.Deploy == nil || written.Deploy.RestartPolicy == nil) {
+			if restartName(written) == "" {
 				job.Spec.Restart.Policy = workload.RestartOnFailure
 			} else if job.Spec.Restart.Policy == workload.RestartAlways ||
 				job.Spec.Restart.Policy == workload.RestartUnlessStopped {

@@ -19,6 +19,9 @@ import (
 // doc is a mapping of a Compose file. It omits zero and empty values, unless they are behind a pointer.
 type doc map[string]any
 
+// null is a value of a doc that is written as null if it is true.
+type null bool
+
 // render returns the YAML text of a file's sections.
 func render(sections []doc) (string, error) {
 	var out strings.Builder
@@ -59,6 +62,9 @@ func nodeOf(v reflect.Value, optional bool) *yaml.Node {
 	}
 	if !v.IsValid() || optional && v.IsZero() {
 		return nil
+	}
+	if v.Type() == reflect.TypeFor[null]() {
+		return &yaml.Node{Kind: yaml.ScalarNode, Value: "null"}
 	}
 	n := &yaml.Node{Kind: yaml.MappingNode}
 	add := func(key string, value *yaml.Node) {

@@ -163,6 +163,7 @@ func describeSpec(service workload.Service, configs, secrets doc) doc {
 		"ulimits":           s.Ulimits,
 		"shm_size":          sizeText(s.ShmSize),
 		"oom_score_adj":     unless(s.OOMScoreAdj, -500*service.Priority.Rank()),
+		"umask":             s.Umask,
 		"healthcheck":       s.Health,
 		"logging":           s.Logging,
 		"restart":           s.Restart.Policy,
@@ -175,14 +176,19 @@ func describeSpec(service workload.Service, configs, secrets doc) doc {
 	if host := s.SharesNetwork(); host != "" && dependencies[host] == nil { // service:NAME would add a dependency
 		d["network_mode"] = "container:" + host
 	}
-	// Only tmpfs has options.
-	short := slices.IndexFunc(s.Mounts, func(m workload.Mount) bool { return len(m.Options) > 0 })
-	if short < 0 {
-		short = len(s.Mounts)
-	}
-	d["volumes"] = mapped(s.Mounts[:short], describeMount)
-	d["tmpfs"] = mapped(s.Mounts[short:], describeTmpfs)
+	describeMounts(s.Mounts, d)
 	return d
+}
+
+// describeMounts adds mounts to the description d of a container.
+func describeMounts(mounts []workload.Mount, d doc) {
+	// Only tmpfs has options.
+	short := slices.IndexFunc(mounts, func(m workload.Mount) bool { return len(m.Options) > 0 })
+	if short < 0 {
+		short = len(mounts)
+	}
+	d["volumes"] = mapped(mounts[:short], describeMount)
+	d["tmpfs"] = mapped(mounts[short:], describeTmpfs)
 }
 
 func describeCDI(name string) any {
@@ -216,6 +222,7 @@ func describeNetworks(uses []workload.NetworkUse) doc {
 			"mac_address":  n.MACAddress,
 			"priority":     only(!sorted, len(uses)-i),
 		}
+		d["use_service_name_alias"] = unless(!n.NoServiceName, true)
 		out[n.Name] = d
 		if len(uses) > 1 || n.Name != "default" {
 			out[n.Name] = &d

@@ -94,3 +94,12 @@ func TestDiffListsChangedValues(t *testing.T) {
 		t.Errorf("an app differs from itself: %#v", got)
 	}
 }
+
+func TestExportDoesNotFoldLongLines(t *testing.T) {
+	value := strings.Repeat("word ", 40) + "end"
+	r := load(t, compose.Options{}, "compose.yaml", "services: {web: {image: a, environment: {A: "+value+"}}}")
+	text, err := compose.Export(r.App)
+	if err != nil || !strings.Contains(text, value) {
+		t.Errorf("Export = %q, %v, want the value on one line", text, err)
+	}
+}

@@ -4,48 +4,29 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
-	"github.com/compose-spec/compose-go/v2/loader"
-	"github.com/compose-spec/compose-go/v2/schema"
-	"github.com/compose-spec/compose-go/v2/transform"
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
-	"piccolo.io/piccolo/topology/lean"
 )
-
-// allowPreStart adds pre_start to the schema of compose-go, which predates that key. Its entries then stay in the
-// model, also those of included and extended files. The rules restrict their keys.
-var allowPreStart = lean.Once(func() {
-	const keys = `"pre_start": {"type": "array", "items": {"$ref": "#/$defs/service"}}, ` +
-		`"per_replica": {"type": ["boolean", "string"]}, `
-	schema.Schema = strings.Replace(schema.Schema, `"post_start":`, keys+`"post_start":`, 1)
-})
 
 // addHookRules adds the rules for hooks to those of a service.
 func addHookRules(service map[string]rule) {
-	exec := used("command", "user", "privileged", "working_dir", "environment")
-	stepKeys := used("image", "entrypoint", "per_replica", "secrets", "configs",
-		"cap_add", "cap_drop", "security_opt", "read_only", "cpus", "mem_limit")
-	step := with(stepKeys, exec)
-	step["volumes"] = service["volumes"]
-	service["pre_start"] = rule{keys: step}
-	service["post_start"] = rule{keys: exec}
-	service["pre_stop"] = rule{keys: exec}
+	service["pre_start"] = rule{keys: stepRules(service)}
+	service["post_start"] = rule{keys: used("command", "user", "privileged", "working_dir", "environment")}
+	service["pre_stop"] = service["post_start"]
 }
 
-// hooks converts the service's hooks. model is the service in the merged files.
-func (s *service) hooks(model any) {
+// hooks converts the service's hooks. keys is the service in the merged files.
+func (s *service) hooks(keys map[string]any) {
 	spec := &s.out.Spec
 	for key, to := range map[string]*[]workload.Hook{"post_start": &spec.PostStart, "pre_stop": &spec.PreStop} {
 		for n, h := range map[string][]types.ServiceHook{"post_start": s.in.PostStart, "pre_stop": s.in.PreStop}[key] {
-			in := types.ServiceConfig{
+			in := types.ContainerSpec{
 				Command:     h.Command,
 				User:        h.User,
 				Privileged:  h.Privileged,
@@ -57,23 +38,9 @@ func (s *service) hooks(model any) {
 			*to = append(*to, hook)
 		}
 	}
-	keys, _ := model.(map[string]any)
-	steps, _ := keys["pre_start"].([]any)
-	for n, step := range steps {
-		var in types.ServiceConfig
-		keys, _ := step.(map[string]any)
-		if err := guarded(func() error {
-			asService := map[string]any{"services": map[string]any{"step": keys}}
-			if _, err := transform.Canonical(asService, false); err != nil {
-				return err
-			}
-			return loader.Transform(keys, &in)
-		}); err != nil {
-			s.fail(strings.Join(complaints(err.Error()), "; "), "", "pre_start", index(n))
-			return
-		}
-		s.step(in, n)
-		if each, _ := boolean(keys["per_replica"]); !each {
+	for n, step := range stepsOf(keys) {
+		s.step(n, step)
+		if !s.in.PreStart[n].PerReplica {
 			s.warnAt("runs before each replica starts, also after a restart, reboot or move, not once for the service",
 				"set per_replica: true if that is safe, or use a separate service "+
 					"and depends_on with condition: service_completed_successfully", "pre_start", index(n))
@@ -103,9 +70,11 @@ func (s *service) execExtension(value any, out *workload.Hook) {
 }
 
 // hook converts the keys that all hooks have. It also returns the converter for the others.
-func (s *service) hook(in types.ServiceConfig, key string, n int) (*service, workload.Hook) {
-	h := &service{project: s.project, written: s.written, hookPath: []string{key, index(n)}, in: in}
+func (s *service) hook(in types.ContainerSpec, key string, n int) (*service, workload.Hook) {
+	h := &service{project: s.project, written: s.written, hookPath: []string{key, index(n)}}
+	h.in.ContainerSpec = in
 	h.in.Environment = in.Environment.Resolve(s.env.Resolve)
+	h.readEnvFiles()
 	h.out.Spec.Env = map[string]string{}
 	h.out.Spec.Command = in.Command
 	h.out.Spec.Entrypoint = in.Entrypoint
@@ -114,6 +83,12 @@ func (s *service) hook(in types.ServiceConfig, key string, n int) (*service, wor
 	h.templates()
 	spec := h.out.Spec
 	s.out.Spec.Templates = s.out.Spec.Templates || spec.Templates
+	if len(h.in.EnvFiles) > 0 { // the hook has the service's variables too; see narrowStep
+		maps.DeleteFunc(spec.Env, func(name, value string) bool {
+			ofService, set := s.out.Spec.Env[name]
+			return set && ofService == value && !isIsolated(s.in.PreStart[n].Extensions)
+		})
+	}
 	if len(spec.Env) == 0 {
 		spec.Env = nil
 	}
@@ -127,9 +102,12 @@ func (s *service) hook(in types.ServiceConfig, key string, n int) (*service, wor
 	}
 }
 
-// step converts the pre_start hook with the index n.
-func (s *service) step(in types.ServiceConfig, n int) {
-	h, out := s.hook(in, "pre_start", n)
+// step converts the pre_start hook with the index n. keys is that hook in the merged files.
+func (s *service) step(n int, keys map[string]any) {
+	in := s.in.PreStart[n]
+	h, out := s.hook(in.ContainerSpec, "pre_start", n)
+	h.out.Spec.Ulimits = map[string]workload.Ulimit{}
+	h.ulimits()
 	h.known()
 	h.mounts()
 	h.secrets()
@@ -157,9 +135,13 @@ func (s *service) step(in types.ServiceConfig, n int) {
 	out.CapDrop = in.CapDrop
 	out.SecurityOpt = in.SecurityOpt
 	out.ReadOnly = in.ReadOnly
+	out.Ulimits = only(len(own.Ulimits) > 0, own.Ulimits)
+	out.ShmSize = int64(in.ShmSize)
+	out.Umask = umaskText(in.Umask)
+	out.Cleared = clearedKeys(out, *spec, keys)
 	spec.PreStart = append(spec.PreStart, out)
 	for _, m := range own.Mounts {
-		if m.Type == workload.MountBind && !path.IsAbs(m.Source) {
+		if m.Type == workload.MountBind && !s.mountSources[m.Source] { // it was written as a relative path
 			h.fail("a hook cannot have its own project files",
 				"mount them in the service, whose mounts the hook inherits",
 				"volumes", "~"+m.Target)
@@ -248,11 +230,16 @@ func describeHooks(service workload.Service, d, configs, secrets doc) {
 				"read_only":    h.ReadOnly,
 				"cpus":         h.Limits.CPU,
 				"mem_limit":    sizeText(h.Limits.Memory),
-				"volumes":      mapped(own.Mounts, describeMount),
+				"pids_limit":   h.Limits.PIDs,
+				"ulimits":      h.Ulimits,
+				"shm_size":     sizeText(h.ShmSize),
+				"umask":        h.Umask,
 				"secrets":      describeFiles(own.Secrets, "/run/secrets/", secrets),
 				"configs":      describeFiles(own.Configs, "/", configs),
 				extension:      doc{"inherit": unless(!h.Isolated, true), "secret_env": variables, "timeout": h.Timeout},
 			})
+			describeMounts(own.Mounts, out)
+			describeUninherited(service.Spec, n+1, out)
 		}
 		d[key] = list
 	}

@@ -41,12 +41,12 @@ func Identify(o Options) (Identity, error) {
 			if n := nodeAt(root(doc), "name"); n != nil && s.main {
 				written = cmp.Or(p.expand(cmp.Or(n.Alias, n).Value), written)
 			}
-			all := nodeAt(root(doc), "services")
-			for i := 0; all != nil && i+1 < len(all.Content); i += 2 {
-				service := all.Content[i].Value
+			all := slices.Concat(contentOf(nodeAt(root(doc), "services")), contentOf(nodeAt(root(doc), "jobs")))
+			for i := 0; i+1 < len(all); i += 2 {
+				service := all[i].Value
 				services[service] = clusterName(service)
 				services[clusterName(service)] = clusterName(service)
-				if n := nodeAt(all.Content[i+1], "container_name"); n != nil {
+				if n := nodeAt(all[i+1], "container_name"); n != nil {
 					container := p.expand(cmp.Or(n.Alias, n).Value)
 					services[container] = cmp.Or(services[container], clusterName(service))
 				}

@@ -80,11 +80,20 @@ func parseEnv(text string, lookup dotenv.LookupFn) (map[string]string, error) {
 
 // findPassedVariables records the variables that reach the app without a substitution, as in `environment: [TZ]`.
 func (c *collector) findPassedVariables() {
-	for _, s := range c.compose.Services {
-		for name, value := range s.Environment {
+	record := func(environment types.MappingWithEquals) {
+		for name, value := range environment {
 			if own, ok := c.env[name]; ok && value != nil && *value == own {
 				c.inputs.variables[name] = true
 			}
+		}
+	}
+	for _, s := range c.compose.Services {
+		record(s.Environment)
+		for _, h := range s.PreStart {
+			record(h.Environment)
+		}
+		for _, h := range slices.Concat(s.PostStart, s.PreStop) {
+			record(h.Environment)
 		}
 	}
 	for _, config := range c.compose.Configs {

@@ -126,7 +126,6 @@ var (
 // the Result still holds the warnings.
 func Load(ctx context.Context, o Options) (Result, error) {
 	logrus.SetLevel(logrus.ErrorLevel) // compose-go's relevant warnings are reported as Findings
-	allowPreStart()
 	p := &project{
 		folder:   folder(o.Within),
 		keep:     o.Keep,
@@ -136,6 +135,7 @@ func Load(ctx context.Context, o Options) (Result, error) {
 	}
 	p.askDeployed = o.Deployed
 	p.inputs.variables = map[string]bool{}
+	p.mountSources = map[string]bool{}
 	if err := p.prepare(o); errors.As(err, new(*Error)) {
 		return Result{}, err
 	} else if err != nil {
@@ -187,6 +187,9 @@ type project struct {
 	opts     *loader.Options
 	details  types.ConfigDetails
 	inputs   inputs
+	// mountSources has the sources of mounts as the files spell them, before compose-go makes them absolute. It omits
+	// those that begin with a dot.
+	mountSources map[string]bool
 
 	// fetched is nil unless the project is a copy of one that a cluster keeps.
 	fetched     *fetchedProject
@@ -196,6 +199,11 @@ type project struct {
 	reused map[string]string
 	// built lists the services whose images are built from the project, now or earlier.
 	built []string
+
+	// rawEnvFiles is the result of extractRawEnvFiles.
+	rawEnvFiles map[string][]types.EnvFile
+	// jobNames lists the services that the files define under jobs.
+	jobNames []string
 
 	compose *types.Project
 	names   map[string]string // service name in the file → name in the cluster
@@ -272,7 +280,10 @@ func (p *project) prepare(o Options) error {
 	}
 	p.profiles = o.Profiles
 	if len(p.profiles) == 0 {
-		p.profiles = strings.FieldsFunc(p.env["COMPOSE_PROFILES"], func(r rune) bool { return r == ',' || r == ' ' })
+		// As in Docker Compose, an empty variable enables the profile "".
+		for profile := range strings.SplitSeq(p.env["COMPOSE_PROFILES"], ",") {
+			p.profiles = append(p.profiles, strings.TrimSpace(profile))
+		}
 	}
 	p.name = cmp.Or(o.ProjectName, p.env["COMPOSE_PROJECT_NAME"])
 	if p.explicit = p.name != ""; !p.explicit {
@@ -455,7 +466,10 @@ func (p *project) model(ctx context.Context) (map[string]any, error) {
 		var model map[string]any
 		err := guarded(func() (err error) {
 			model, err = loader.LoadModelWithContext(ctx, p.details, p.options, func(o *loader.Options) { p.opts = o })
-			return err
+			if err != nil {
+				return err
+			}
+			return p.normalize(model)
 		})
 		if err == nil && p.partial {
 			p.check(model)
@@ -471,6 +485,18 @@ func (p *project) model(ctx context.Context) (map[string]any, error) {
 			return nil, nil
 		}
 	}
+}
+
+// normalize adds Compose's defaults to the merged files, and turns their jobs into services.
+func (p *project) normalize(model map[string]any) error {
+	p.moveJobs(model)
+	declared := declaredSteps(model)
+	model["name"], _ = p.opts.GetProjectName()
+	if _, err := loader.Normalize(model, p.details.Environment); err != nil {
+		return err
+	}
+	narrowSteps(model, declared)
+	return nil
 }
 
 // guarded recovers from panics in compose-go, which does not check the types of values in an extended file.
@@ -507,7 +533,9 @@ func (p *project) options(o *loader.Options) {
 	o.SetProjectName(p.name, p.explicit)
 	o.Profiles = p.profiles
 	o.SkipConsistencyCheck = true
+	o.SkipNormalization = true // see normalize
 	o.Interpolate.Substitute = p.substitute
+	p.recordMountSources(o)
 	if p.folder != "" {
 		confine(o)
 	}

@@ -39,6 +39,7 @@ func (s *service) networking() {
 			use.IPv4Address = in.Ipv4Address
 			use.IPv6Address = in.Ipv6Address
 			use.MACAddress = in.MacAddress
+			use.NoServiceName = in.UseServiceNameAlias != nil && !*in.UseServiceNameAlias
 		}
 		spec.Networks = append(spec.Networks, use)
 	}
@@ -98,11 +99,14 @@ func (p *project) contained(name string) string {
 // otherNames adds the service's implicit aliases and its MAC address.
 func (s *service) otherNames() {
 	spec := &s.out.Spec
-	if s.written != s.out.Name {
-		spec.Networks = aliased(spec.Networks, s.written)
-	}
-	if name := s.in.ContainerName; name != "" && name != s.out.Name {
-		spec.Networks = aliased(spec.Networks, name)
+	for i, use := range spec.Networks {
+		network := spec.Networks[i : i+1]
+		if s.written != s.out.Name && !use.NoServiceName {
+			aliased(network, s.written)
+		}
+		if s.in.ContainerName != s.out.Name || use.NoServiceName {
+			aliased(network, s.in.ContainerName)
+		}
 	}
 	if s.in.MacAddress == "" {
 		return

@@ -15,14 +15,12 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// extractRawEnvFiles removes the env_file lists that have a raw file from the model, and returns them by service.
-// compose-go supports that format only through a global table.
+// extractRawEnvFiles removes the env_file lists that have a raw file from the model, and returns them by the
+// path of their container. compose-go supports that format only through a global table.
 func extractRawEnvFiles(model map[string]any) map[string][]types.EnvFile {
 	taken := map[string][]types.EnvFile{}
-	services, _ := model["services"].(map[string]any)
-	for name, service := range services {
-		service, _ := service.(map[string]any)
-		entries, _ := service["env_file"].([]any)
+	for _, c := range containers(model) {
+		entries, _ := c.keys["env_file"].([]any)
 		var files []types.EnvFile
 		for _, entry := range entries {
 			long, _ := entry.(map[string]any)
@@ -35,8 +33,8 @@ func extractRawEnvFiles(model map[string]any) map[string][]types.EnvFile {
 			})
 		}
 		if slices.ContainsFunc(files, func(f types.EnvFile) bool { return f.Format == "raw" }) {
-			taken[name] = files
-			delete(service, "env_file")
+			taken[strings.Join(c.path, "/")] = files
+			delete(c.keys, "env_file")
 		}
 	}
 	return taken
@@ -44,7 +42,11 @@ func extractRawEnvFiles(model map[string]any) map[string][]types.EnvFile {
 
 // readEnvFiles adds the variables of the files from extractRawEnvFiles to the service's environment, with compose-go's
 // precedence.
-func (s *service) readEnvFiles(files []types.EnvFile) {
+func (s *service) readEnvFiles() {
+	files := s.rawEnvFiles[strings.Join(append([]string{"services", s.written}, s.hookPath...), "/")]
+	if files == nil {
+		return
+	}
 	own := s.in.Environment.ToMapping()
 	vars := s.in.Environment.ToMapping()
 	known := s.env.Clone().Merge(own)

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/xrash/smetrics"
@@ -24,6 +25,9 @@ const (
 // refused records the errors in a compose-go error, with their locations if known, and drops the offending parts from
 // the files. It reports whether loading again may reveal more errors.
 func (p *project) refused(err error) (again bool) {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok { // loading again reveals the others
+		return p.refused(joined.Unwrap()[0])
+	}
 	for _, text := range complaints(err.Error()) {
 		again = p.complaint(text) || again
 	}
@@ -41,7 +45,7 @@ func (p *project) complaint(text string) (again bool) {
 	f.Message = noSuchPort.ReplaceAllString(f.Message, "invalid port $1: must be between 1 and 65535")
 	f.Message = noSuchValue.ReplaceAllString(f.Message, `"$1" is not a number`)
 	f.Message = noSuchBoolean.ReplaceAllString(f.Message, `invalid boolean "$1": must be true or false`)
-	unknown := unknownKeys.FindStringSubmatch(f.Message)
+	path, unknown := unknownKeysIn(f.Message, path)
 	if f.Message == "empty compose file" && len(p.errors) > 0 {
 		return false // all of its content was already reported and dropped
 	}
@@ -52,7 +56,7 @@ func (p *project) complaint(text string) (again bool) {
 		return false
 	}
 	f.Key = strings.Join(path, ".")
-	if len(path) > 1 && path[0] == "services" {
+	if len(path) > 1 && isServiceSection(path[0]) {
 		f.Service = path[1]
 	}
 	f.Message = strings.TrimPrefix(f.Message, "error while interpolating ")
@@ -100,14 +104,8 @@ func (p *project) complaint(text string) (again bool) {
 		p.partial = true
 		return len(p.errors) < maxRefused && p.sources.drop(path)
 	}
-	for quoted := range strings.SplitSeq(unknown[1], ", ") {
-		full := append(slices.Clone(path), strings.Trim(quoted, "'"))
-		if r := serviceRules()[full[len(full)-1]]; len(full) == 3 && path[0] == "services" && r.no != "" {
-			// The key is newer than compose-go.
-			p.fail(r.no, r.hint, full...)
-			again = p.sources.drop(full) || again
-			continue
-		}
+	for _, key := range unknown {
+		full := append(slices.Clone(path), key)
 		hint := suggestKey(full)
 		if len(path) == 0 && hint == "" {
 			hint = "define services under services:"
@@ -154,6 +152,26 @@ func (p *project) atVariable(f Finding, complaint string) Finding {
 	return f
 }
 
+// unknownKeysIn returns the keys that a compose-go error calls unknown, if any, and the path of their mapping. path is
+// the result of pathIn.
+func unknownKeysIn(complaint string, path []string) (parent, keys []string) {
+	if found := unknownKeys.FindStringSubmatch(complaint); found != nil {
+		for quoted := range strings.SplitSeq(found[1], ", ") {
+			keys = append(keys, strings.Trim(quoted, "'"))
+		}
+		return path, keys
+	}
+	// This is the form for a key of a service, a job or a pre_start hook.
+	location, ok := strings.CutSuffix(complaint, " false schema")
+	if !ok {
+		return path, nil
+	}
+	if location == strings.Join(path, ".") {
+		path = path[:len(path)-1]
+	}
+	return path, []string{strings.TrimPrefix(location, strings.Join(path, ".")+".")}
+}
+
 // unknownKeys matches compose-go's error for unknown keys.
 var unknownKeys = lean.Regexp(`additional propert(?:y|ies) (.*) not allowed$`)
 
@@ -189,16 +207,16 @@ var bracketed = lean.Regexp(`'(\w+)\[([^\]]+)\]\.([^\s']+)'`)
 
 // suggestKey returns a hint that suggests the closest valid key for a misspelled one, or "".
 func suggestKey(path []string) string {
-	rules := map[string]rule{"services": each(serviceRules())}
+	rules := map[string]rule{"services": each(serviceRules()), "jobs": each(jobRules())}
 	for _, name := range path[:len(path)-1] {
 		r, ok := rules[name]
 		if !ok {
-			r = rules["*"]
+			r, ok = rules["*"]
+		}
+		if _, err := strconv.Atoi(name); !ok && err == nil { // an item of a list
+			continue
 		}
 		rules = r.keys
-		if name == "services" {
-			rules = map[string]rule{"*": {keys: serviceRules()}}
-		}
 	}
 	return cmp.Or(suggestExtension(path), suggest(path[len(path)-1], slices.Collect(maps.Keys(rules))...))
 }
@@ -231,7 +249,7 @@ func suggest(key string, names ...string) string {
 // pathIn returns the key path that an error message refers to. Names may contain dots, so it picks the longest path
 // that exists in the files.
 func (p *project) pathIn(text string) []string {
-	keyPattern := regexp.MustCompile(`(?:^|\s)((?:services|volumes|networks|secrets|configs)\.[^\s:,]+)`)
+	keyPattern := regexp.MustCompile(`(?:^|\s)((?:services|jobs|volumes|networks|secrets|configs)\.[^\s:,]+)`)
 	words := keyPattern.FindAllStringSubmatch(text, -1)
 	for _, w := range words {
 		parts := strings.Split(w[1], ".")

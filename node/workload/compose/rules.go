@@ -47,13 +47,19 @@ const (
 
 // topRules returns the rules for top-level keys.
 func topRules() map[string]rule {
-	return with(used("name", "services", "include"), map[string]rule{
+	return with(used("name", "services"), map[string]rule{
+		"include":  {keys: used("path", "env_file", "project_directory")},
 		"models":   {no: unsupported, hint: "run the model as a service"},
-		"volumes":  each(used("name", "driver", "driver_opts", "external", "labels")),
+		"volumes":  each(resourceRules("driver", "driver_opts")),
 		"networks": each(networkRules()),
 		"secrets":  each(fileRules()),
 		"configs":  each(fileRules()),
 	})
+}
+
+// resourceRules is like used, and adds the keys that volumes, networks, secrets and configs share.
+func resourceRules(names ...string) map[string]rule {
+	return with(used(names...), map[string]rule{"name": {}, "labels": {}, "external": {keys: used("name")}})
 }
 
 func networkRules() map[string]rule {
@@ -61,7 +67,7 @@ func networkRules() map[string]rule {
 	for key, value := range bridgeDefaults() {
 		options[key] = rule{no: unsupported, same: value}
 	}
-	return with(used("name", "driver", "external", "internal", "labels", "enable_ipv4", "enable_ipv6"), map[string]rule{
+	return with(resourceRules("driver", "internal", "enable_ipv4", "enable_ipv6"), map[string]rule{
 		"driver_opts": {keys: options},
 		"attachable":  {skip: "is ignored: only the app's containers use its networks"},
 		"ipam": {keys: map[string]rule{
@@ -84,7 +90,7 @@ func bridgeDefaults() map[string]string {
 }
 
 func fileRules() map[string]rule {
-	return with(used("name", "file", "environment", "content", "external", "labels"), map[string]rule{
+	return with(resourceRules("file", "environment", "content"), map[string]rule{
 		"driver":          {no: unsupported, hint: "remove it: piccolo stores the content itself"},
 		"driver_opts":     {no: unsupported},
 		"template_driver": {no: unsupported, hint: "use Compose variables in the content instead"},
@@ -92,17 +98,24 @@ func fileRules() map[string]rule {
 }
 
 func serviceRules() map[string]rule {
-	m := used("annotations", "cap_add", "cap_drop", "command", "configs", "cpu_period", "cpu_quota", "cpus", "devices",
-		"dns", "dns_opt", "dns_search", "domainname", "entrypoint", "env_file", "environment", "expose", "extends",
-		"extra_hosts", "group_add", "hostname", "image", "init", "ipc", "label_file", "labels", "logging",
-		"mac_address", "mem_limit", "mem_reservation", "network_mode", "oom_score_adj", "pid", "pids_limit", "platform",
-		"privileged", "profiles", "pull_policy", "read_only", "restart", "scale", "secrets", "security_opt", "shm_size",
-		"stdin_open", "stop_grace_period", "stop_signal", "sysctls", "tmpfs", "tty", "ulimits", "user", "working_dir")
+	m := used("annotations", "cap_add", "cap_drop", "command", "cpu_period", "cpu_quota", "cpus", "dns", "dns_opt",
+		"dns_search", "domainname", "entrypoint", "environment", "expose", "extra_hosts", "group_add", "hostname",
+		"image", "init", "ipc", "label_file", "labels", "mac_address", "mem_limit", "mem_reservation", "network_mode",
+		"oom_score_adj", "pid", "pids_limit", "platform", "privileged", "profiles", "pull_policy", "read_only",
+		"restart", "scale", "security_opt", "shm_size", "stdin_open", "stop_grace_period", "stop_signal", "sysctls",
+		"tmpfs", "tty", "umask", "user", "working_dir")
+	m["configs"] = rule{keys: used("source", "target", "uid", "gid", "mode")}
+	m["secrets"] = m["configs"]
+	m["devices"] = rule{keys: used("source", "target", "permissions")}
+	m["env_file"] = rule{keys: used("path", "format", "required")}
+	m["extends"] = rule{keys: used("service", "file")}
+	m["logging"] = rule{keys: used("driver", "options")}
+	m["ulimits"] = each(used("soft", "hard"))
 	m["healthcheck"] = rule{
 		keys: used("disable", "interval", "retries", "test", "timeout", "start_period", "start_interval"),
 	}
 	m["depends_on"] = each(used("condition", "required", "restart"))
-	networkKeys := used("aliases", "ipv4_address", "ipv6_address", "mac_address", "priority")
+	networkKeys := used("aliases", "ipv4_address", "ipv6_address", "mac_address", "priority", "use_service_name_alias")
 	m["networks"] = each(with(networkKeys, map[string]rule{
 		"interface_name": {no: unsupported}, "link_local_ips": {no: unsupported}, "driver_opts": {no: unsupported},
 		"gw_priority": {no: unsupported, hint: "use priority: the first network provides the default gateway"},
@@ -127,18 +140,20 @@ func serviceRules() map[string]rule {
 			}),
 		},
 		"tmpfs": {keys: used("size", "mode")},
-		"image": {},
+		"image": {keys: used("subpath")}, // mounts refuses the type
 	})}
 	m["gpus"] = rule{keys: gpuRules()}
 	m["build"] = rule{keys: buildRules()}
 	m["deploy"] = rule{keys: deployRules()}
-	addHookRules(m)
 	maps.Copy(m, skippedRules())
 	maps.Copy(m, refusedRules())
+	addHookRules(m)
 	return m
 }
 
-func gpuRules() map[string]rule { return used("driver", "count", "device_ids", "capabilities") }
+func gpuRules() map[string]rule {
+	return with(used("driver", "count", "device_ids", "capabilities"), map[string]rule{"options": {no: unsupported}})
+}
 
 func deployRules() map[string]rule {
 	update := used("parallelism", "delay", "failure_action", "monitor", "max_failure_ratio", "order")
@@ -222,7 +237,7 @@ func (p *project) check(model map[string]any) {
 		p.apply(r, known, model[key], key)
 	}
 	services, _ := model["services"].(map[string]any)
-	own := serviceRules()
+	own := jobRules() // the schema keeps the keys of services and jobs apart
 	for _, name := range slices.Sorted(maps.Keys(services)) {
 		service, ok := services[name].(map[string]any)
 		if !ok || !p.active(service) {
@@ -310,9 +325,10 @@ func index(i int) string { return strconv.Itoa(i) }
 
 // finding returns a Finding for path, with its file and line.
 func (p *project) finding(message, hint string, path ...string) Finding {
+	path = p.sources.asWritten(path)
 	shown := slices.DeleteFunc(slices.Clone(path), func(s string) bool { return strings.HasPrefix(s, "~") })
 	f := Finding{Key: strings.Join(shown, "."), Message: message, Hint: hint}
-	if path[0] == "services" && len(path) > 1 {
+	if isServiceSection(path[0]) && len(path) > 1 {
 		f.Service = path[1]
 	}
 	f.File, f.Line, _ = p.sources.at(path...)

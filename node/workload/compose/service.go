@@ -80,6 +80,7 @@ func (s *service) convert() {
 		Ulimits:     map[string]workload.Ulimit{},
 		ShmSize:     int64(in.ShmSize),
 		OOMScoreAdj: int(in.OomScoreAdj),
+		Umask:       umaskText(in.Umask),
 		StopSignal:  in.StopSignal,
 		StopGrace:   topology.Duration(defaultGrace),
 	}
@@ -208,6 +209,14 @@ func (s *service) namespaces() {
 	}
 }
 
+// umaskText returns a umask, which may be nil, as workload.ContainerSpec has it.
+func umaskText(mask *uint32) string {
+	if mask == nil {
+		return ""
+	}
+	return fmt.Sprintf("%04o", *mask)
+}
+
 func (s *service) ulimits() {
 	for name, u := range s.in.Ulimits {
 		if u == nil {
@@ -332,6 +341,10 @@ func (s *service) dependencies() {
 				s.fail(fmt.Sprintf("undefined service %s", written), "", "depends_on", written)
 			}
 			continue
+		}
+		if slices.Contains(s.jobNames, written) {
+			s.fail("a dependency on a job is not supported",
+				"make "+written+" a service, and use condition: service_completed_successfully", "depends_on", written)
 		}
 		if _, _, own := s.sources.at("services", s.written, "depends_on", written, "restart"); d.Restart && own {
 			s.warnAt("is ignored: restarting a service does not restart its dependents",
@@ -608,16 +621,31 @@ func exact(f float32) float64 {
 	return d
 }
 
+// restartName returns the name of a service's restart policy, or "" if it sets none.
+func restartName(in types.ServiceConfig) string {
+	name, _, _ := strings.Cut(in.Restart, ":")
+	if in.Deploy == nil || in.Deploy.RestartPolicy == nil {
+		return name
+	}
+	return cmp.Or(in.Deploy.RestartPolicy.Condition, name)
+}
+
 // restart converts the restart policy. It defaults to always, so that services recover on their own.
 func (s *service) restart(policy *types.RestartPolicy) {
+	// Docker Compose accepts each name in both keys.
+	policies := map[string]workload.RestartPolicy{
+		"":               workload.RestartAlways,
+		"always":         workload.RestartAlways,
+		"any":            workload.RestartAlways,
+		"no":             workload.RestartNo,
+		"none":           workload.RestartNo,
+		"on-failure":     workload.RestartOnFailure,
+		"unless-stopped": workload.RestartUnlessStopped,
+	}
 	out := &s.out.Spec.Restart
-	out.Policy = workload.RestartAlways
+	out.Policy = cmp.Or(policies[restartName(s.in)], workload.RestartAlways)
 	name, attempts, counted := strings.Cut(s.in.Restart, ":")
-	switch name {
-	case "":
-	case "no", "always", "on-failure", "unless-stopped":
-		out.Policy = workload.RestartPolicy(name)
-	default:
+	if policies[name] == "" {
 		s.fail(fmt.Sprintf("invalid restart policy %q", s.in.Restart),
 			`use "no", always, on-failure[:ATTEMPTS] or unless-stopped`, "restart")
 	}
@@ -632,20 +660,7 @@ func (s *service) restart(policy *types.RestartPolicy) {
 	if policy == nil {
 		return
 	}
-	switch policy.Condition {
-	case "", "any", "always": // Docker Compose also accepts the values of the restart key
-		out.Policy = workload.RestartAlways
-		out.MaxAttempts = 0
-	case "unless-stopped":
-		out.Policy = workload.RestartUnlessStopped
-		out.MaxAttempts = 0
-	case "none", "no":
-		out.Policy = workload.RestartNo
-		out.MaxAttempts = 0
-	case "on-failure":
-		out.Policy = workload.RestartOnFailure
-		out.MaxAttempts = 0
-	default:
+	if policies[policy.Condition] == "" {
 		s.fail(fmt.Sprintf("invalid condition %q", policy.Condition),
 			"use any, on-failure or none",
 			"deploy", "restart_policy", "condition")

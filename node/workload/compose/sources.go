@@ -98,7 +98,8 @@ func bounded(name string, doc *yaml.Node, expand func(string) string) error {
 		return fmt.Errorf("%s: aliases expand to more than %d values, or an alias refers to itself", name, maxNodes)
 	}
 	total := 0
-	for _, port := range portsBelow(nodeAt(root(doc), "services")) {
+	ports := append(portsBelow(nodeAt(root(doc), "services")), portsBelow(nodeAt(root(doc), "jobs"))...)
+	for _, port := range ports {
 		total += rangeSize(expand(port.Value))
 		if total > maxRangePorts {
 			return wrong(Finding{
@@ -225,8 +226,8 @@ func (all sources) named(s *source, within folder, dir string, expand func(strin
 				}
 			}
 		}
-		if services := nodeAt(root(doc), "services"); services != nil {
-			for _, service := range services.Content {
+		for _, section := range []string{"services", "jobs"} {
+			for _, service := range contentOf(nodeAt(root(doc), section)) {
 				if file := nodeAt(service, "extends", "file"); file != nil {
 					names = append(names, file.Value)
 				}
@@ -343,6 +344,7 @@ func descend(n *yaml.Node, path []string) (line, found int) {
 // at returns the location of a path. It prefers the last file that has the whole path, then an extended service that
 // has it, and then the longest partial match.
 func (all sources) at(path ...string) (file string, line int, whole bool) {
+	path = all.asWritten(path)
 	best := 0
 	for depth := range maxDepth {
 		for _, s := range slices.Backward(all) {
@@ -379,6 +381,7 @@ func nodeAt(n *yaml.Node, path ...string) *yaml.Node {
 
 // value returns the node at path in the last file that has it, or nil.
 func (all sources) value(path []string) *yaml.Node {
+	path = all.asWritten(path)
 	for _, s := range slices.Backward(all) {
 		for _, doc := range s.docs {
 			if n := nodeAt(root(doc), path...); n != nil {
@@ -391,12 +394,12 @@ func (all sources) value(path []string) *yaml.Node {
 
 // extended returns the service that the service in path extends, or "".
 func (all sources) extended(path []string) string {
-	if len(path) < 3 || path[0] != "services" {
+	if len(path) < 3 || !isServiceSection(path[0]) {
 		return ""
 	}
 	for _, s := range slices.Backward(all) {
 		for _, doc := range s.docs {
-			extends := nodeAt(root(doc), "services", path[1], "extends")
+			extends := nodeAt(root(doc), path[0], path[1], "extends")
 			if extends == nil {
 				continue
 			}

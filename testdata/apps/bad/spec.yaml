@@ -4,5 +4,5 @@ services:
     labels: {io.piccolo.app: x}
     hostname: 'a b'
     stop_signal: '!!'
-    shm_size: -1
+    umask: 01000
     user: ${NOPE}

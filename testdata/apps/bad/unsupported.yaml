@@ -4,7 +4,7 @@ services:
     uts: host
     userns_mode: keep-id
     volumes_from: [db]
-    pre_start: [{command: a, ports: [80]}]
+    pre_start: [{command: a, dns: 192.0.2.1}]
   db:
     imag: b
     ports: ['80:80']
