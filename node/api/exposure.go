@@ -13,7 +13,7 @@ import (
 )
 
 // publicNodes returns the nodes that have a public address, sorted by name. Those with an IPv4 address come first,
-// because boards at home often have an IPv6 address that nobody uses.
+// because boards at home often have an IPv6 address that no client uses.
 func publicNodes(nodes []topology.Node) []topology.Node {
 	var out []topology.Node
 	for _, n := range nodes {

@@ -150,7 +150,12 @@ func awaitStop(ctx context.Context, conn *client.HTTP, check func(context.Contex
 	stopped := errors.New("stopped")
 	synced := false
 	err := conn.Watch(ctx, []string{feed.KindInstance}, "", func(ch feed.Change) error {
-		synced = ch.Type == feed.TypeSynced || synced && ch.Type != feed.TypeReset
+		switch ch.Type {
+		case feed.TypeSynced:
+			synced = true
+		case feed.TypeReset:
+			synced = false
+		}
 		if !synced {
 			return nil
 		}

@@ -80,8 +80,8 @@ func attributesOf(path string) (map[string]string, error) {
 	return all, nil
 }
 
-// takeFile passes anything but a directory to the sink. It leaves a file that has just been replaced to the next scan.
-func (s *scan) takeFile(parent *directory, e *entry) error {
+// sendFile passes anything but a directory to the sink. It leaves a file that has just been replaced to the next scan.
+func (s *scan) sendFile(parent *directory, e *entry) error {
 	handle, err := parent.open(e, unix.O_PATH) // opening a device or a pipe would have effects
 	if handle == nil {
 		return err
@@ -93,7 +93,7 @@ func (s *scan) takeFile(parent *directory, e *entry) error {
 	}
 	current := s.stampOf(st)
 	changedKind := kindOf(st) == unix.S_IFDIR || kindOf(st) == unix.S_IFSOCK
-	if changedKind || !s.mayTake(e, current) {
+	if changedKind || !s.maySend(e, current) {
 		return nil
 	}
 	if err := s.announce(parent); err != nil {
@@ -104,7 +104,7 @@ func (s *scan) takeFile(parent *directory, e *entry) error {
 		c.SameAs = names[0]
 	}
 	if kindOf(st) == unix.S_IFREG && c.SameAs == "" {
-		err = s.takeContent(e, c, handle, st)
+		err = s.sendContent(e, c, handle, st)
 	} else {
 		err = s.send(e, c, current)
 	}
@@ -114,14 +114,14 @@ func (s *scan) takeFile(parent *directory, e *entry) error {
 	return err
 }
 
-// takeContent passes a regular file to the sink. It keeps a checksum if the file may change without a new stamp.
-func (s *scan) takeContent(e *entry, c Change, handle *os.File, st *unix.Stat_t) error {
+// sendContent passes a regular file to the sink. It keeps a checksum if the file may change without a new stamp.
+func (s *scan) sendContent(e *entry, c Change, handle *os.File, st *unix.Stat_t) error {
 	f, err := reopen(handle)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	live := s.mode != takeAll
+	live := s.mode != sendAll
 	inMemory := live && isInMemory(f)
 	suspect := inMemory || live && mayHaveWriter(f)
 	if suspect {
@@ -232,7 +232,7 @@ func extentsOf(f *os.File, st *unix.Stat_t) (extents []Extent) {
 
 // reader reads extents of a file. If the file has shrunk, the rest is zeros, and a later scan sees the new stamp.
 type reader struct {
-	*taking
+	*run
 	file    *os.File
 	extents []Extent
 	// done is the number of bytes that were read from the first extent.
@@ -241,11 +241,11 @@ type reader struct {
 	sum *maphash.Hash
 }
 
-func (t *taking) newReader(f *os.File, extents []Extent, withSum bool) *reader {
-	r := &reader{taking: t, file: f, extents: extents}
+func (s *scan) newReader(f *os.File, extents []Extent, withSum bool) *reader {
+	r := &reader{run: s.run, file: f, extents: extents}
 	if withSum {
 		r.sum = new(maphash.Hash)
-		r.sum.SetSeed(t.seed)
+		r.sum.SetSeed(s.seed)
 		for _, e := range extents {
 			maphash.WriteComparable(r.sum, e)
 		}

@@ -16,10 +16,10 @@ import (
 type mode int
 
 const (
-	takeNothing mode = iota
-	// takeSteady takes deletions, and the files that still have the stamp with which an earlier scan first saw them.
-	takeSteady
-	takeAll
+	sendNothing mode = iota
+	// sendSteady sends deletions, and the files that still have the stamp with which an earlier scan first saw them.
+	sendSteady
+	sendAll
 )
 
 // stamp identifies a version of a file. The names of a hard link share it.
@@ -27,7 +27,7 @@ type stamp uint64
 
 const (
 	none stamp = iota
-	// outdated is the stamp of a directory that was taken while it changed, because a file in it needed it.
+	// outdated is the stamp of a directory that was sent while it changed, because a file in it needed it.
 	outdated
 	firstStamp
 )
@@ -35,8 +35,8 @@ const (
 // entry is what is known about a name.
 type entry struct {
 	name string
-	// first is the stamp with which it was first seen, and taken the one under which the sink has it.
-	first, taken stamp
+	// first is the stamp with which it was first seen, and sent the one under which the sink has it.
+	first, sent stamp
 	// size is that of the content that the sink has, or NoContent.
 	size int64
 	// children is sorted by name. It is nil unless the entry is a directory.
@@ -69,15 +69,15 @@ func newVolume(v Volume) *volume {
 
 // findings is the result of a scan.
 type findings struct {
-	// difference means that a sink did not have the state that the scan saw. taken means that one got a change.
-	difference, taken bool
+	// difference means that a sink did not have the state that the scan saw. sent means that one got a change.
+	difference, sent bool
 	// wait is how long the files that were seen for the first time must keep their stamps.
 	wait time.Duration
 }
 
 // scan is one pass over one volume.
 type scan struct {
-	*taking
+	*run
 	*volume
 	*findings
 	mode mode
@@ -128,7 +128,7 @@ func (s *scan) stampOf(st *unix.Stat_t) stamp {
 	return current
 }
 
-// visit compares a file with what the sink has, and takes it if the mode allows.
+// visit compares a file with what the sink has, and sends it if the mode allows.
 func (s *scan) visit(parent *directory, e *entry) error {
 	if s.ctx.Err() != nil {
 		return context.Cause(s.ctx)
@@ -146,7 +146,7 @@ func (s *scan) visit(parent *directory, e *entry) error {
 	isSocket := kindOf(&st) == unix.S_IFSOCK
 	changedKind := isSocket || isDirectory != (e.children != nil)
 	if changedKind && e.first != none {
-		if err := s.forget(parent, e); err != nil || s.mode == takeNothing {
+		if err := s.forget(parent, e); err != nil || s.mode == sendNothing {
 			return err
 		}
 	}
@@ -158,9 +158,9 @@ func (s *scan) visit(parent *directory, e *entry) error {
 	}
 
 	current := s.stampOf(&st)
-	differs := current != e.taken
+	differs := current != e.sent
 	s.difference = s.difference || differs
-	wanted := differs && s.mayTake(e, current)
+	wanted := differs && s.maySend(e, current)
 	if e.first == none {
 		e.first = current
 		s.wait = max(s.wait, s.timeToSettle(&st))
@@ -168,14 +168,14 @@ func (s *scan) visit(parent *directory, e *entry) error {
 	if isDirectory {
 		return s.visitDirectory(parent, e, wanted)
 	} else if wanted {
-		return s.takeFile(parent, e)
+		return s.sendFile(parent, e)
 	}
 	return nil
 }
 
-// mayTake reports whether a later change of the file is certain to change its stamp.
-func (s *scan) mayTake(e *entry, current stamp) bool {
-	return s.mode == takeAll || s.mode == takeSteady && current == e.first
+// maySend reports whether a later change of the file is certain to change its stamp.
+func (s *scan) maySend(e *entry, current stamp) bool {
+	return s.mode == sendAll || s.mode == sendSteady && current == e.first
 }
 
 // timeToSettle returns how long a file must keep its stamp before it is read.
@@ -230,7 +230,7 @@ func (s *scan) updateChildren(d *directory, names []string) error {
 		return nil
 	}
 	s.difference = true
-	if s.mode == takeNothing {
+	if s.mode == sendNothing {
 		return nil
 	}
 	children := make([]entry, len(names))
@@ -251,10 +251,10 @@ func (s *scan) updateChildren(d *directory, names []string) error {
 // forget deletes a file from the sink. Its name then counts as new.
 func (s *scan) forget(parent *directory, e *entry) error {
 	s.difference = true
-	if s.mode == takeNothing {
+	if s.mode == sendNothing {
 		return nil
 	}
-	if e.taken != none {
+	if e.sent != none {
 		if err := s.announce(parent); err != nil {
 			return err
 		}
@@ -267,7 +267,7 @@ func (s *scan) forget(parent *directory, e *entry) error {
 }
 
 func (s *scan) deleteTree(path string, e *entry) error {
-	if e.taken == none {
+	if e.sent == none {
 		return nil
 	}
 	c := Change{Name: path, Deleted: true, Mode: unix.S_IFREG}
@@ -297,7 +297,7 @@ func (s *scan) announce(d *directory) error {
 		return err
 	}
 	current := s.stampOf(st)
-	if !s.mayTake(d.entry, current) {
+	if !s.maySend(d.entry, current) {
 		current = outdated
 	}
 	return s.send(d.entry, c, current)
@@ -305,16 +305,16 @@ func (s *scan) announce(d *directory) error {
 
 // send passes a change of e to the sink, which then has the version with the given stamp.
 func (s *scan) send(e *entry, c Change, version stamp) error {
-	if names, linked := s.links[e.taken]; linked {
-		s.links[e.taken] = slices.DeleteFunc(names, func(name string) bool { return name == c.Name })
+	if names, linked := s.links[e.sent]; linked {
+		s.links[e.sent] = slices.DeleteFunc(names, func(name string) bool { return name == c.Name })
 	}
 	c.Replaces = e.size
 	e.size = NoContent
 	if c.Content != nil {
 		e.size = c.Size
 	}
-	e.taken = version
-	s.taken = true
+	e.sent = version
+	s.sent = true
 	s.Progress()
 	return s.Sink(c)
 }

@@ -51,7 +51,7 @@ type Captured struct {
 }
 
 // Capture writes uncompressed tar archives with a state that all places had at one instant. The containers that can
-// write to them keep running, and are paused only to take the files that have changed meanwhile. After an error, an
+// write to them keep running, and are paused only to copy the files that have changed meanwhile. After an error, an
 // archive may look complete but lack files.
 func Capture(ctx context.Context, h *feature.Host, node topology.Node, o CaptureOptions) (c Captured, err error) {
 	if err := topology.Understood([]topology.Node{node}, CaptureFormat, "pausing a service"); err != nil {

@@ -64,7 +64,7 @@ func (j job) capture(ctx context.Context, in io.Reader, out io.Writer) error {
 		packers = append(packers, archive)
 	}
 
-	c, err := r.take(volumes)
+	c, err := r.readVolumes(volumes)
 	if err != nil {
 		return err
 	}
@@ -117,10 +117,10 @@ func openVolume(path string) (v capture.Volume, err error) {
 	return v, err
 }
 
-// take passes the state to the volumes' sinks, and ends the pause.
-func (r *captureRun) take(volumes []capture.Volume) (c Captured, err error) {
+// readVolumes passes the state to the volumes' sinks, and ends the pause.
+func (r *captureRun) readVolumes(volumes []capture.Volume) (c Captured, err error) {
 	o := capture.Options{Pause: r.pause, AlwaysPause: r.Capture.AlwaysPause, Progress: r.progress}
-	consistent, err := capture.Take(r.ctx, volumes, o)
+	consistent, err := capture.Run(r.ctx, volumes, o)
 	if err == nil {
 		err = r.data.Flush()
 	}

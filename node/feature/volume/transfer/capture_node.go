@@ -26,7 +26,7 @@ func errStalled() error {
 		WithHint("check the volume's disk, and that it has room for a copy of the files that change")
 }
 
-// relay is the daemon's part of a capture. It passes the command's frames to the master, and tells the command which
+// relay is the daemon's part of a capture. It passes the command's frames to the master, and sends the command the
 // containers to pause.
 type relay struct {
 	local

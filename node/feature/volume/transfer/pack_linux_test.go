@@ -78,7 +78,7 @@ func TestArchiveHasTheFinalState(t *testing.T) {
 		}
 		dirs, volumes, packers = append(dirs, dir), append(volumes, v), append(packers, p)
 	}
-	consistent, err := capture.Take(t.Context(), volumes, capture.Options{Pause: func() error { paused = true; return nil }})
+	consistent, err := capture.Run(t.Context(), volumes, capture.Options{Pause: func() error { paused = true; return nil }})
 	if err != nil || !consistent {
 		t.Fatalf("consistent = %t, %v", consistent, err)
 	}
@@ -114,7 +114,7 @@ func TestTarOpensAnArchiveWithDeletions(t *testing.T) {
 		must(t, os.Rename(from+"/sub", from+"/moved"), os.Remove(from+"/--help"), os.WriteFile(from+"/zeros", nil, 0))
 		return nil
 	}
-	_, err = capture.Take(t.Context(), []capture.Volume{v}, capture.Options{Pause: stop, AlwaysPause: true})
+	_, err = capture.Run(t.Context(), []capture.Volume{v}, capture.Options{Pause: stop, AlwaysPause: true})
 	must(t, err, p.close())
 
 	open := exec.CommandContext(t.Context(), "sh", "-ec", `tar xp --xattrs --xattrs-include='*'

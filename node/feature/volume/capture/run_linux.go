@@ -29,10 +29,10 @@ type Volume struct {
 	Sink Sink
 }
 
-// Options configures Take.
+// Options configures Run.
 type Options struct {
 	// Pause returns once no container can write to the volumes. It may be called again, for containers that have
-	// started since. The caller of Take ends the pause.
+	// started since. The caller of Run ends the pause.
 	Pause func() error
 	// AlwaysPause calls Pause even if nothing changes.
 	AlwaysPause bool
@@ -43,27 +43,27 @@ type Options struct {
 	quietTime time.Duration
 }
 
-// Take passes one state of all volumes to their sinks. consistent is false if files changed even during the pause. The
+// Run passes one state of all volumes to their sinks. consistent is false if files changed even during the pause. The
 // sinks then have every file, but not from one instant.
-func Take(ctx context.Context, volumes []Volume, o Options) (consistent bool, err error) {
+func Run(ctx context.Context, volumes []Volume, o Options) (consistent bool, err error) {
 	if o.Progress == nil {
 		o.Progress = func() {}
 	}
 	o.quietTime = cmp.Or(o.quietTime, quietTime)
-	t := &taking{ctx: ctx, Options: o, seed: maphash.MakeSeed()}
+	r := &run{ctx: ctx, Options: o, seed: maphash.MakeSeed()}
 	for _, v := range volumes {
-		t.volumes = append(t.volumes, newVolume(v))
+		r.volumes = append(r.volumes, newVolume(v))
 	}
 
-	if consistent, err = t.takeLive(); err != nil || consistent && !o.AlwaysPause {
+	if consistent, err = r.sendLive(); err != nil || consistent && !o.AlwaysPause {
 		return consistent, err
 	}
 	for range maxPauses {
 		if err := o.Pause(); err != nil {
 			return false, err
 		}
-		for _, m := range []mode{takeAll, takeNothing} {
-			if found, err := t.scan(m); err != nil || !found.difference {
+		for _, m := range []mode{sendAll, sendNothing} {
+			if found, err := r.scan(m); err != nil || !found.difference {
 				return err == nil, err
 			}
 		}
@@ -71,41 +71,41 @@ func Take(ctx context.Context, volumes []Volume, o Options) (consistent bool, er
 	return false, nil
 }
 
-// taking is a call of Take.
-type taking struct {
+// run is a call of Run.
+type run struct {
 	Options
 	ctx     context.Context
 	seed    maphash.Seed
 	volumes []*volume
 }
 
-// takeLive takes the files that do not change, and reports whether those are all.
-func (t *taking) takeLive() (complete bool, err error) {
+// sendLive sends the files that do not change, and reports whether those are all.
+func (r *run) sendLive() (complete bool, err error) {
 	for range maxLiveScans - 1 {
-		found, err := t.scan(takeSteady)
+		found, err := r.scan(sendSteady)
 		if err != nil || !found.difference {
 			return err == nil, err
 		}
-		onlyBusyFilesLeft := !found.taken && found.wait == 0
+		onlyBusyFilesLeft := !found.sent && found.wait == 0
 		if onlyBusyFilesLeft {
 			return false, nil
 		}
-		if found.wait > 0 && !wake.Sleep(t.ctx, found.wait) {
-			return false, context.Cause(t.ctx)
+		if found.wait > 0 && !wake.Sleep(r.ctx, found.wait) {
+			return false, context.Cause(r.ctx)
 		}
 	}
-	found, err := t.scan(takeNothing)
+	found, err := r.scan(sendNothing)
 	return err == nil && !found.difference, err
 }
 
 // scan visits all files of all volumes.
-func (t *taking) scan(m mode) (findings, error) {
+func (r *run) scan(m mode) (findings, error) {
 	var found findings
-	for _, v := range t.volumes {
-		s := &scan{taking: t, volume: v, mode: m, findings: &found}
+	for _, v := range r.volumes {
+		s := &scan{run: r, volume: v, mode: m, findings: &found}
 		if err := s.visit(&directory{file: v.Dir, announced: true}, &v.root); err != nil {
 			return found, err
 		}
 	}
-	return found, context.Cause(t.ctx) // the pause may have ended with the context
+	return found, context.Cause(r.ctx) // the pause may have ended with the context
 }

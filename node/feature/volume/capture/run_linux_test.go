@@ -21,7 +21,7 @@ func must(t testing.TB, errs ...error) {
 	}
 }
 
-// rig takes the state of directories. It keeps the content of their files as "INDEX/NAME".
+// rig captures the state of directories. It keeps the content of their files as "INDEX/NAME".
 type rig struct {
 	t       *testing.T
 	dirs    []string
@@ -44,7 +44,7 @@ func (r *rig) path(name string) string { return filepath.Join(r.dirs[name[0]-'0'
 
 func (r *rig) write(name, text string) { must(r.t, os.WriteFile(r.path(name), []byte(text), 0o600)) }
 
-func (r *rig) take() (consistent bool) {
+func (r *rig) capture() (consistent bool) {
 	var volumes []Volume
 	for i, dir := range r.dirs {
 		f, err := os.Open(dir)
@@ -52,7 +52,7 @@ func (r *rig) take() (consistent bool) {
 		defer f.Close()
 		volumes = append(volumes, Volume{Dir: f, Name: ".", Sink: func(c Change) error { return r.apply(i, c) }})
 	}
-	consistent, err := Take(r.t.Context(), volumes, r.options)
+	consistent, err := Run(r.t.Context(), volumes, r.options)
 	must(r.t, err)
 	return consistent
 }
@@ -75,10 +75,10 @@ func (r *rig) apply(volume int, c Change) error {
 	return err
 }
 
-// want takes the state, and compares it and the number of pauses.
+// want captures the state, and compares it and the number of pauses.
 func (r *rig) want(pauses int, files map[string]string) {
 	r.t.Helper()
-	if consistent := r.take(); !consistent || r.pauses != pauses || !maps.Equal(r.files, files) {
+	if consistent := r.capture(); !consistent || r.pauses != pauses || !maps.Equal(r.files, files) {
 		r.t.Errorf("got %q, consistent = %t after %d pauses; want %q after %d", r.files, consistent, r.pauses, files, pauses)
 	}
 }
@@ -153,11 +153,11 @@ func TestFileIsNotReadByTheScanThatFindsIt(t *testing.T) {
 	f, err := os.Open(r.dirs[0])
 	must(t, err)
 	defer f.Close()
-	all := &taking{ctx: t.Context(), Options: Options{Progress: func() {}, quietTime: quietTime}, seed: maphash.MakeSeed()}
+	all := &run{ctx: t.Context(), Options: Options{Progress: func() {}, quietTime: quietTime}, seed: maphash.MakeSeed()}
 	all.volumes = []*volume{newVolume(Volume{Dir: f, Name: ".", Sink: func(c Change) error { return r.apply(0, c) }})}
-	found, err := all.scan(takeSteady)
+	found, err := all.scan(sendSteady)
 	if err != nil || found != (findings{difference: true, wait: quietTime}) {
-		t.Errorf("got %+v, %v; want a difference, nothing taken, and a wait of %s", found, err, quietTime)
+		t.Errorf("got %+v, %v; want a difference, nothing sent, and a wait of %s", found, err, quietTime)
 	}
 }
 
@@ -168,7 +168,7 @@ func TestWriterThatIsNotPausedIsReported(t *testing.T) {
 		text += "x"
 		r.write("0/log", text)
 	}
-	if consistent := r.take(); consistent || r.pauses != maxPauses || r.files["0/log"] == "" {
+	if consistent := r.capture(); consistent || r.pauses != maxPauses || r.files["0/log"] == "" {
 		t.Errorf("got %q, consistent = %t after %d pauses; want the file, and an inconsistent state",
 			r.files, consistent, r.pauses)
 	}
