@@ -176,6 +176,9 @@ func (x *extractor) extractEntry(h *tar.Header, content io.Reader) (written bool
 		x.collectRecord(h)
 		return false, nil
 	}
+	if h.Typeflag == typeLabel {
+		return false, nil
+	}
 	isDevice := h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock
 	if x.skipDevices && isDevice {
 		return false, nil

@@ -20,8 +20,12 @@ const (
 	tarBlock = 512
 	// revisionFormat is the PAX comment of an entry that replaces or deletes an earlier one. Tar programs ignore it.
 	revisionFormat = "piccolo-revision deleted=%t replaces=%d"
-	// deletedList is the last entry of an archive with deletions. It lists them, and itself, for `xargs -0 rm -rf`.
+	// deletedList is the last file of an archive with deletions. It lists them, and itself, for `xargs -0 rm -rf`.
 	deletedList = "./.piccolo-deleted"
+	// deletionsLabel follows that list as a volume label, which GNU tar skips silently. Piccolo 1.0 would keep the
+	// deleted files as empty ones. It refuses an archive with a label, and quotes the label in its error.
+	deletionsLabel = "this archive requires Piccolo 1.1 or later on the node"
+	typeLabel      = 'V'
 )
 
 // revision says how an entry relates to an earlier one of the same name. The fields are those of capture.Change.
@@ -178,6 +182,10 @@ func (p *packer) close() error {
 		h := headerOf(capture.Change{Name: deletedList, Deleted: true, Replaces: capture.NoContent})
 		h.Size = int64(len(list))
 		if err := p.write(h, strings.NewReader(list)); err != nil {
+			return err
+		}
+		label := &tar.Header{Format: tar.FormatGNU, Typeflag: typeLabel, Name: deletionsLabel}
+		if err := p.write(label, bytes.NewReader(nil)); err != nil {
 			return err
 		}
 	}

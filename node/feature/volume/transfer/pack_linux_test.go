@@ -1,13 +1,17 @@
 package transfer
 
 import (
+	"archive/tar"
 	"bytes"
+	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -128,6 +132,42 @@ func TestTarOpensAnArchiveWithDeletions(t *testing.T) {
 	}
 	if got, want := transfertest.Describe(t, to), transfertest.Describe(t, from); got != want {
 		t.Errorf("tar extracted:\n%s\nwant:\n%s", got, want)
+	}
+}
+
+// Piccolo 1.0 knows no deletions, and refuses an entry of a type that it does not know.
+func TestOnlyAnArchiveWithDeletionsHasAnEntryThatFormat5Refuses(t *testing.T) {
+	known := []byte{tar.TypeDir, tar.TypeReg, tar.TypeLink, tar.TypeSymlink, tar.TypeFifo, tar.TypeXGlobalHeader}
+	created := capture.Change{Name: "./journal", Mode: unix.S_IFREG, Replaces: capture.NoContent}
+	deleted := capture.Change{Name: "./journal", Mode: unix.S_IFREG, Deleted: true}
+	for name, test := range map[string]struct {
+		changes []capture.Change
+		refused bool
+	}{
+		"unchanged":     {[]capture.Change{created}, false},
+		"deleted":       {[]capture.Change{created, deleted}, true},
+		"created again": {[]capture.Change{created, deleted, created}, false},
+	} {
+		var archive bytes.Buffer
+		p := newPacker(&archive)
+		for _, c := range test.changes {
+			must(t, p.add(c))
+		}
+		must(t, p.close())
+
+		refused := false
+		entries := tar.NewReader(&archive)
+		for {
+			h, err := entries.Next()
+			if errors.Is(err, io.EOF) {
+				break
+			}
+			must(t, err)
+			refused = refused || !slices.Contains(known, h.Typeflag)
+		}
+		if refused != test.refused {
+			t.Errorf("%s: refused = %t, want %t", name, refused, test.refused)
+		}
 	}
 }
 
