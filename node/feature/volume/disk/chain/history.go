@@ -277,6 +277,35 @@ func (l *Log) Unpin(name string) error {
 	return l.save(next)
 }
 
+// StartAtEnd removes all states before End from the history, unless the log has a pin.
+func (l *Log) StartAtEnd() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	chains := l.chains()
+	if len(chains) == 0 || len(l.index.Pins) > 0 {
+		return nil
+	}
+	next := l.index
+	next.Chains = nil
+	next.Gaps = nil
+	if c, growing := (History{Chains: chains}).Growing(); growing {
+		if c.Start.Position < c.End.Position {
+			c.Start = c.End
+		}
+		next.Chains = []Chain{c}
+		chains = chains[:len(chains)-1]
+	}
+	if err := l.save(next); err != nil {
+		return err
+	}
+	for _, ended := range chains {
+		_ = os.Remove(l.basePath(ended.ID)) // Open tries again
+	}
+	l.sweep()
+	l.notify()
+	return nil
+}
+
 // SetLimit changes the size above which old history is deleted.
 func (l *Log) SetLimit(limit int64) {
 	l.mu.Lock()

@@ -39,6 +39,8 @@ type cluster struct {
 	since    time.Time
 	copies   int
 	noMaster bool
+	// filled lets the master end the creation of the disk.
+	filled bool
 }
 
 // node is a machine, which runs one process after another.
@@ -77,6 +79,13 @@ type process struct {
 }
 
 func newCluster(t testing.TB, second time.Duration, copies int, r state.Record) *cluster {
+	c := startCreating(t, second, copies, r)
+	c.endCreation()
+	return c
+}
+
+// startCreating returns a cluster whose disk stays in the phase Creating until endCreation.
+func startCreating(t testing.TB, second time.Duration, copies int, r state.Record) *cluster {
 	c := &cluster{t: t, second: second, minute: time.Hour, copies: copies, nodes: map[string]*node{}, wake: make(chan struct{}, 1)}
 	r.ID, r.Writer, r.History = "disk", "a", 4*r.Size
 	c.record = state.New(r, 1)
@@ -110,8 +119,15 @@ func newCluster(t testing.TB, second time.Duration, copies int, r state.Record) 
 		}
 		master.Wait()
 	})
-	c.protected()
 	return c
+}
+
+func (c *cluster) endCreation() {
+	c.mu.Lock()
+	c.filled = true
+	c.mu.Unlock()
+	kick(c.wake)
+	c.protected()
 }
 
 func (c *cluster) must(err error) {
@@ -127,7 +143,7 @@ func (c *cluster) step() {
 	if c.noMaster {
 		return
 	}
-	f := state.Facts{Cluster: 1, Nodes: map[string]state.Node{}, Copies: c.copies, Filled: true, Unchanged: time.Since(c.since)}
+	f := state.Facts{Cluster: 1, Nodes: map[string]state.Node{}, Copies: c.copies, Filled: c.filled, Unchanged: time.Since(c.since)}
 	for id, n := range c.nodes {
 		lost := n.off.Load() || n.isolated.Load()
 		if p := n.process.Load(); p != nil && !lost {

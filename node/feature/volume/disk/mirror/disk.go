@@ -220,6 +220,9 @@ func (d *Disk) adopt(r state.Record) error {
 	if !changed {
 		return nil
 	}
+	if old.Record.Phase == state.Creating && next.Record.Phase != state.Creating {
+		d.beginHistory() // before the record is stored, so that a power cut repeats it
+	}
 	_, wasCopy := old.Record.Copy(d.Node)
 	_, isCopy := next.Record.Copy(d.Node)
 	resign := next.Record.Epoch != old.Record.Epoch || next.Fenced() != old.Fenced() || wasCopy != isCopy

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
 )
 
 // maxUnapplied limits the frames that wait to be applied, and so the time that a failover takes.
@@ -345,6 +346,8 @@ func (f *feed) storeTicket(ticket uint64) {
 	if s.Record.MaxLoss == 0 {
 		f.drain()
 		durable = ticket
+	} else if s.Record.Phase == state.Creating {
+		f.drain() // see beginHistory
 	}
 	if s.Holds == durable || !f.healthy() {
 		return

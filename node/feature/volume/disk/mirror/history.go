@@ -98,6 +98,21 @@ func (d *Disk) Answer(ctx context.Context, q Query, send func(Reply, ...io.Reade
 	return send(r)
 }
 
+// beginHistory removes the states of a disk's creation from its history. They lack the file system or the volumes, so a
+// restore could not use them. A current copy's log has the last of them already, because MaxLoss does not apply to the
+// creation. The caller holds applying.
+func (d *Disk) beginHistory() {
+	var err error
+	if keepsOwnLog := d.writer != nil && d.writer.links[d.Node] != nil; keepsOwnLog {
+		ctx, cancel := context.WithTimeout(d.writer.ctx, deadSeconds*d.second)
+		defer cancel()
+		_, err = d.Reach(ctx, d.Mark())
+	}
+	if err = errors.Join(err, d.log.StartAtEnd()); err != nil {
+		d.Logger.Warn("cannot remove the creation of the disk from its history", "error", err)
+	}
+}
+
 // restorable is like Reach, but also waits for the base of the newest chain. With check, it replaces a damaged chain.
 func (d *Disk) restorable(ctx context.Context, mark chain.Stamp, check bool) (chain.Point, error) {
 	if _, err := d.Reach(ctx, mark); err != nil {

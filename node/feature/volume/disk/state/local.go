@@ -168,9 +168,11 @@ type Answer struct {
 	Age time.Duration
 }
 
-// MayFlush reports whether a flush may complete, once the writer's own image is synced.
+// MayFlush reports whether a flush may complete, once the writer's own image is synced. MaxLoss does not apply to
+// the creation of a disk, so that the copies have its file system when their history begins.
 func (l Local) MayFlush(answer func(node string) Answer) bool {
-	withinMaxLoss := func(a Answer) bool { return a.Covers || a.Age < time.Duration(l.Record.MaxLoss) }
+	mayLag := l.Record.Phase != Creating
+	withinMaxLoss := func(a Answer) bool { return a.Covers || mayLag && a.Age < time.Duration(l.Record.MaxLoss) }
 	return l.Alone || l.confirmedByCopies(answer, withinMaxLoss)
 }
 
