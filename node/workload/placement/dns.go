@@ -8,12 +8,11 @@ import (
 
 const dnsPort = 53
 
-// NeededForDNS returns the names of the app's services that publish port 53, and of those that they need. The nodes may
-// resolve names through them, and then reach no registry while one of them is down.
+// NeededForDNS returns the names of the app's services that may be DNS servers, and of those that they need. The nodes
+// may resolve names through them, and then reach no registry while one of them is down.
 func NeededForDNS(app *workload.App) (names []string) {
-	isDNS := func(p workload.PublishedPort) bool { return p.HostPort == dnsPort }
 	for i := range app.Services {
-		if s := &app.Services[i]; slices.ContainsFunc(s.Spec.Ports, isDNS) {
+		if s := &app.Services[i]; mayServeDNS(app, s) {
 			names = append(names, s.Name)
 		}
 	}
@@ -26,6 +25,20 @@ func NeededForDNS(app *workload.App) (names []string) {
 		}
 	}
 	return names
+}
+
+// mayServeDNS reports whether the nodes may reach s on port 53. A service on the node's network or on the LAN listens
+// without publishing a port, so its file does not show whether it is a DNS server.
+func mayServeDNS(app *workload.App, s *workload.Service) bool {
+	isDNS := func(p workload.PublishedPort) bool { return p.HostPort == dnsPort }
+	mayBeLAN := func(use workload.NetworkUse) bool {
+		n := app.Networks[use.Name]
+		// Only the nodes know the driver of an external network, but the clients of a DNS server need a fixed address.
+		hasFixedAddress := use.IPv4Address != "" || use.IPv6Address != ""
+		return n.Driver == "macvlan" || n.Driver == "ipvlan" || n.External && hasFixedAddress
+	}
+	needsNoPorts := s.Spec.NetworkMode == "host" || slices.ContainsFunc(s.Spec.Networks, mayBeLAN)
+	return slices.ContainsFunc(s.Spec.Ports, isDNS) || needsNoPorts && !s.IsJob()
 }
 
 // reliesOn reports whether s may be unable to answer without other. Of two services that share a network, either may be

@@ -26,6 +26,7 @@ func TestDNSImageIsKeptWhereTheServiceCanMove(t *testing.T) {
 		s.Placement.Constraints = []workload.Constraint{{Key: "node.hostname", Value: "board3", Not: true}}
 	}
 	pinned := func(s *workload.Service) { s.Placement.Node = "board1" }
+	onHost := func(s *workload.Service) { s.Spec.NetworkMode = "host" }
 	for name, test := range map[string]struct {
 		changes []func(*workload.Service)
 		want    string
@@ -35,10 +36,36 @@ func TestDNSImageIsKeptWhereTheServiceCanMove(t *testing.T) {
 		"pinned":       {[]func(*workload.Service){port(53), pinned}, ""},
 		"with data":    {[]func(*workload.Service){port(53), data("lists")}, ""},
 		"global":       {[]func(*workload.Service){port(53), global}, ""},
+		"host network": {[]func(*workload.Service){onHost}, "2:web:1 3:web:1"},
+		"host, data":   {[]func(*workload.Service){onHost, data("lists")}, ""},
 		"another port": {[]func(*workload.Service){port(80)}, ""},
 	} {
 		s := onFirstBoard(test.changes...)
 		s.turns(3)
+		same(t, name, s.standbyImages(), test.want)
+	}
+}
+
+func TestDNSImageIsKeptForAServiceOnTheLAN(t *testing.T) {
+	for name, test := range map[string]struct {
+		network workload.Network
+		address string
+		want    string
+	}{
+		"macvlan":                  {workload.Network{Driver: "macvlan"}, "192.168.1.53", "2:dns:1"},
+		"ipvlan":                   {workload.Network{Driver: "ipvlan"}, "", "2:dns:1"},
+		"external with an address": {workload.Network{External: true}, "192.168.1.53", "2:dns:1"},
+		"external":                 {workload.Network{External: true}, "", ""},
+		"bridge":                   {workload.Network{}, "10.89.0.53", ""},
+	} {
+		house := app("house", service("dns", "dns:1", 1))
+		house.Networks = map[string]workload.Network{"lan": test.network}
+		house.Services[0].Spec.Networks = []workload.NetworkUse{{Name: "lan", IPv4Address: test.address}}
+		s := newSim(board(1, 1024))
+		s.deploy(house)
+		s.turns(8)
+		s.add(board(2, 1024))
+		s.turns(1)
 		same(t, name, s.standbyImages(), test.want)
 	}
 }
