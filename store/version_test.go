@@ -72,3 +72,11 @@ func TestOneOfSeveralVotersKeepsAStoreThatALaterEtcdConverted(t *testing.T) {
 		t.Errorf("got %v, want the advice to install the later release", err)
 	}
 }
+
+// All releases have this version, so no rollback can find a converted store. With another one, the last of several
+// voters could not start again after a failed health gate: see node/feature/upgrade/DESIGN.md.
+func TestEtcdHasTheMinorVersionOfAllReleases(t *testing.T) {
+	if got, want := store.EtcdVersion(), "3.7"; got != want {
+		t.Errorf("etcd is %s, want %s: first make the rollback of the last master work across these versions", got, want)
+	}
+}
