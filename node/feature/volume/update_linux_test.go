@@ -5,9 +5,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 )
@@ -76,6 +78,51 @@ func TestUpdateFollowsOneThatHasNotServed(t *testing.T) {
 		c.update(image, "")
 		if got := c.awaitImage(image, "update-"); len(got) == 0 {
 			t.Errorf("%s: got no snapshot, want at least one", image)
+		}
+	}
+}
+
+// startWithAllSnapshots returns a cluster whose volume can have no further snapshot.
+func startWithAllSnapshots(t *testing.T) *cluster {
+	c, writer, replica := startProtected(t)
+	writer.commit(nil)
+	_, err := c.server.history.Current(t.Context(), c.server.disks.All()[0]) // waits for the first base
+	c.Must(err)
+	log := replica.disk.Load().Log()
+	for i := range chain.MaxPins {
+		c.Must(log.Pin(fmt.Sprint("kept-", i), log.End()))
+	}
+	return c
+}
+
+func TestUpdateWaitsForItsSnapshot(t *testing.T) {
+	c := startWithAllSnapshots(t)
+	c.update("localhost/db:1", "localhost/web:1")
+	runtest.Until(t, "an attempt has failed", func() bool {
+		events, _ := api.ListEvents.Call(t.Context(), c.As(auth.RoleAdmin), api.EventsRequest{})
+		return strings.Contains(fmt.Sprint(events), "the update waits for its snapshot")
+	})
+	c.Must(c.server.history.RemoveSnapshot(t.Context(), c.server.disks.All()[0], "kept-0"))
+	if got := c.awaitImage("localhost/web:1", "deploy-"); len(got) != 1 {
+		t.Errorf("got the snapshots %v, want one", got)
+	}
+}
+
+func TestUpdateFailsWithoutItsSnapshot(t *testing.T) {
+	c := startWithAllSnapshots(t)
+	c.server.history.SnapshotTimeout = time.Millisecond
+	c.update("localhost/db:2", "")
+	const want = "cannot take a snapshot of volume db00 before the update"
+	runtest.Eventually(t, "the update has failed", func() string {
+		_, rollout, _ := c.server.Rollout("shop")
+		if !strings.Contains(rollout.Reason, want) || !strings.Contains(rollout.Reason, "too many snapshots") {
+			return fmt.Sprintf("%+v", rollout)
+		}
+		return ""
+	})
+	for _, i := range c.server.PlanOf(c.running().ID).Instances {
+		if i.Spec.Image != "localhost/db:1" {
+			t.Errorf("the service runs %s, want its earlier image", i.Spec.Image)
 		}
 	}
 }

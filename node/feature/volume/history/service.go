@@ -35,6 +35,9 @@ const (
 
 // Service is the masters' side of the history.
 type Service struct {
+	// SnapshotTimeout is how long an update waits for its snapshot. Tests may change it before their first update.
+	SnapshotTimeout time.Duration
+
 	h       *feature.Host
 	places  *place.Service
 	disks   *disk.Service
@@ -57,6 +60,7 @@ type Service struct {
 // New adds the history to a node's control plane.
 func New(h *feature.Host, places *place.Service, disks *disk.Service, backups *volumebackup.Service) *Service {
 	s := &Service{h: h, places: places, disks: disks, backups: backups, trials: map[string]trial{}}
+	s.SnapshotTimeout = snapshotTimeout
 	s.failing = map[string]failingSnapshot{}
 	s.updates = feature.Open[updates](h, records.Kind{
 		Prefix: "diskupdates", Tag: "disk-updates", Noun: "protected volume", List: "piccolo volume ls",

@@ -9,14 +9,14 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// snapshotTimeout is how long an update waits for its snapshot. It covers a failover, or the reboot of a copy's node.
+// snapshotTimeout covers a failover, or the reboot of a copy's node.
 const snapshotTimeout = 2 * time.Minute
 
 // failingSnapshot is the snapshot of an update, while the attempts to take it fail.
 type failingSnapshot struct {
 	revision int
 	since    time.Time
-	// failure is why the update fails. It is empty until snapshotTimeout has passed.
+	// failure is why the update fails. It is empty until SnapshotTimeout has passed.
 	failure string
 }
 
@@ -28,7 +28,7 @@ func (s *Service) recordFailure(r disk.Record, app workload.App, err error) erro
 	if first {
 		f = failingSnapshot{revision: app.Revision, since: time.Now()}
 	}
-	expired := time.Since(f.since) >= snapshotTimeout
+	expired := time.Since(f.since) >= s.SnapshotTimeout
 	if expired {
 		f.failure = fmt.Sprintf("cannot take a snapshot of volume %s before the update: %s",
 			r.Volumes[0].Name, api.Classify(err).Message)
