@@ -28,10 +28,6 @@ func (v View) App(name string) (workload.App, error) {
 
 // RollbackTarget returns the revision to which a rollback with data returns, or an error for the user.
 func (v View) RollbackTarget(r RollbackRequest) (workload.App, error) {
-	if r.DryRun {
-		return workload.App{}, Invalidf("a rollback with data has no dry run: nothing was changed").
-			WithHint("preview the rollback without its data")
-	}
 	return v.s.rollbackTarget(r)
 }
 

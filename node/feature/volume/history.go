@@ -65,16 +65,23 @@ func checkSnapshotName(r SnapshotRequest) error {
 	return nil
 }
 
+// DataRollbackRequest selects the revision to which an app and its data return.
+type DataRollbackRequest struct {
+	App string `json:"-" path:"app"`
+	// Revision is the revision to restore, or 0 for the previous healthy one.
+	Revision int `json:"revision"`
+}
+
 // RollBackWithData is like the rollback of an app, but also restores its protected volumes to the state in which that
 // revision left them. The later data is kept as a snapshot.
-var RollBackWithData = op.Op[api.RollbackRequest, api.Deployment]{
+var RollBackWithData = op.Op[DataRollbackRequest, api.Deployment]{
 	ID:      "rollBackAppWithData",
 	Route:   "POST /api/v1/apps/{app}/rollback-with-data",
 	Summary: "roll back an app and its data",
 	Needs:   auth.AppsWrite,
-	On:      api.RollBackApp.On,
+	On:      func(r DataRollbackRequest) auth.Resource { return auth.OfApp(r.App) },
 	Flags:   op.Long,
-	Audit:   func(r api.RollbackRequest) (string, string) { return "roll back data", r.App },
+	Audit:   func(r DataRollbackRequest) (string, string) { return "roll back data", r.App },
 }
 
 // settledDisk returns the disk of a volume, once that has its data.
@@ -122,18 +129,17 @@ func (s *server) removeSnapshot(ctx context.Context, p auth.Principal, r Snapsho
 }
 
 func (s *server) rollBackWithData(
-	ctx context.Context, p auth.Principal, r api.RollbackRequest,
+	ctx context.Context, p auth.Principal, r DataRollbackRequest,
 ) (d api.Deployment, err error) {
-	to, err := s.Cluster.RollbackTarget(r)
+	to, err := s.Cluster.RollbackTarget(api.RollbackRequest{App: r.App, Revision: r.Revision})
 	if err == nil {
 		err = s.Cluster.MayReach(p, r.App)
 	}
 	if err != nil {
 		return d, err
 	}
-	r.Revision = to.Revision
 	notes, err := s.history.RollBack(ctx, to, func() (err error) {
-		d, err = api.RollBackApp.Run(ctx, s.Router, p, r)
+		d, err = api.RollBackApp.Run(ctx, s.Router, p, api.RollbackRequest{App: r.App, Revision: to.Revision})
 		return err
 	})
 	d.Notes = append(d.Notes, notes...)

@@ -372,7 +372,7 @@ func (a *Commands) rollBackApp(c *ucli.Context, conn *client.HTTP, arg []string)
 	}
 	shown := &kit.StepPrinter{Session: a.Session}
 	defer shown.Show(op.Progress{})
-	return volume.RollBackWithData.Call(op.WithProgress(c.Context, shown.Show), conn, api.RollbackRequest{
+	return volume.RollBackWithData.Call(op.WithProgress(c.Context, shown.Show), conn, volume.DataRollbackRequest{
 		App:      arg[0],
 		Revision: revision,
 	})
