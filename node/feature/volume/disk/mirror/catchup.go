@@ -184,11 +184,12 @@ func (c *scan) pull(offset int64, theirs digest) error {
 	return c.w.writeInOrder(data, offset)
 }
 
-// keep has the copy keep its state as a snapshot, once per pass.
+// keep has the copy keep its state as a snapshot, once per pass. The writer's own log would end the session at
+// this request, and repair has made its snapshot already.
 func (c *scan) keep() {
 	c.d.mu.Lock()
 	defer c.d.mu.Unlock()
-	if c.session == c.s && !c.kept {
+	if c.session == c.s && !c.kept && c.local == nil {
 		c.put(message{kind: kindKeep, offset: c.d.stored.lostAt()})
 		c.kept = true
 	}

@@ -194,6 +194,23 @@ func TestWriterKeepsItsHistoryFromBeforeALoss(t *testing.T) {
 	}
 }
 
+func TestOwnLogCatchesUpAfterALoss(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, quick, 0, state.Record{Size: mib})
+	a, d := c.nodes["a"], c.writer()
+	c.fill(d, 0, blockSize)
+	c.awaitHistory(a)
+	c.must(d.recordDamage(func(s *stored) { s.Lost = true }))
+
+	// The next session cannot pass this write's chunk before it is complete, so its catch-up must send it.
+	d.writer.order.Lock()
+	d.set(func() { d.writer.links["a"].drop(errors.New("interrupted")) })
+	err := d.writer.writeInOrder(noise(blockSize), 0)
+	d.writer.order.Unlock()
+	c.must(errors.Join(err, d.Flush()))
+	c.awaitHistory(a)
+}
+
 func TestDifferenceWithoutSumsKeepsBoth(t *testing.T) {
 	c, a, b, data := filled(t)
 	c.minute, b.damaged = time.Millisecond, true
