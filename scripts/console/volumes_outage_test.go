@@ -102,8 +102,7 @@ func useHistory(c *cluster, b *browser) {
 	restore(`'2100-01-01T12:00'`)
 	b.waitInDialog("2100-01-01T12:00:00+05:30 is outside its history")
 	restore("field.min")
-	// The first second is inside the history, although a new disk may have had no file system or volume yet.
-	b.waitFor(`/Restored shop\/db|cannot mount the restored disk|was not on it at that time/.test(document.body.innerText)`)
+	b.waitText("Restored shop/db")
 }
 
 // loseDiskNodes loses the copy of a disk and, when that is back, its writer.
