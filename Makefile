@@ -60,7 +60,7 @@ tests = $(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $
 dirs = $(shell dirname $(tagged) | sort -ru)
 only = -run '^($(subst $() ,|,$(call tests,$(tagged))))$$' $(dirs)
 
-.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo pictures test test-slow test-root test-race test-32bit test-lab test-compose test-boards test-long lint lint-tools bench bench-peers figures chaos chaos-data chaos-life sim release proto clean
+.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo pictures test test-slow test-root test-race test-32bit test-console test-lab test-compose test-boards test-long lint lint-js lint-tools bench bench-peers figures chaos chaos-data chaos-life sim release proto clean
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
@@ -109,6 +109,11 @@ test-race: ## Run the short tests with the race detector (needs a C compiler)
 test-32bit: ## Test files above 2 GiB as a 32-bit program
 	GOARCH=$(if $(filter arm%,$(shell go env GOHOSTARCH)),arm,386) $(UNIT_TEST) ./node/host/disk
 
+# The second test shows that a script error fails the first.
+test-console: ## Deploy an app in the console and open its pages, in Chromium; the cluster runs in the test process
+	@command -v chromium >/dev/null || scripts/deps browser
+	$(LAB_TEST) -tags lab,long -run '^Test(MainPages|PageChecksDetectFaults)$$' ./scripts/console -inprocess
+
 # Everything is built and synced first: a compiler or a large write-back next to a test stalls its etcd.
 # Two tests run alone, even if another has failed. TestIoT needs two CPUs. TestExclusive has eight boards, and each
 # election caused by a stall restarts the waits that it tests.
@@ -150,11 +155,17 @@ lint: lint-tools ## Run gofmt, go vet, staticcheck, shellcheck and the portabili
 	$(STATICCHECK) -tags lab,long,lint ./...
 	shellcheck -x $$(git ls-files -co --exclude-standard scripts node .ci | xargs grep -lE '^#!.*(ba)?sh' )
 	go test -vet=off -count 1 -tags lint $(call only,lint)
-	scripts/apidiff
+	go run ./scripts/apidiff
+
+lint-js: scripts/javascript/node_modules ## Check the new JavaScript files with ESLint and tsc (needs Node.js 26)
+	scripts/javascript/check
+	node --test scripts/javascript/check.test.js
+
+scripts/javascript/node_modules: scripts/javascript/package-lock.json
+	scripts/javascript/install
 
 # Separate, because a download can time out when lint runs at a low priority.
 lint-tools: $(STATICCHECK)
-	scripts/apidiff --install
 
 bin/staticcheck-%:
 	GOBIN='$(CURDIR)/bin' go install honnef.co/go/tools/cmd/staticcheck@$*
