@@ -57,7 +57,10 @@ function Outcome({ content, tone }) {
   return html`<div class="notice outcome ${tone}" role="status" tabindex="-1" ref=${box}>${content}</div>`;
 }
 
-// useOutcome returns a notice, and report(content, tone), which shows the result of an action in that notice.
+/**
+ * useOutcome returns a notice, and report, which shows the result of an action in that notice.
+ * @returns {[notice: unknown, report: (content: unknown, tone?: string) => void]}
+ */
 export function useOutcome() {
   const [outcome, setOutcome] = useState();
   useEffect(() => { // an earlier success must not pass for the result of an action that has failed
