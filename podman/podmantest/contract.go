@@ -382,6 +382,12 @@ func (c *contract) acts(t *testing.T) {
 		t.Errorf("stop of one that was never started: %v", err)
 	}
 	for range 2 {
+		ok(t, c.e.Init(ctx, id))
+	}
+	if got = c.inspect(t, id); got.State != podman.StateCreated || !got.StartedAt.IsZero() {
+		t.Errorf("a container that was initialized: %+v", got)
+	}
+	for range 2 {
 		c.startReady(t, id)
 	}
 	got = c.inspect(t, id)

@@ -235,6 +235,7 @@ const (
 	OpStats   = "stats"
 
 	OpCreate = "create"
+	OpInit   = "init"
 	OpStart  = "start"
 	OpStop   = "stop"
 	OpRemove = "remove"
@@ -271,6 +272,7 @@ var routes = map[string]string{
 	"GET /containers/stats":       OpStats,
 	"POST /containers/create":     OpCreate,
 	"GET /containers/{id}/json":   OpInspect,
+	"POST /containers/{id}/init":  OpInit,
 	"POST /containers/{id}/start": OpStart,
 	"POST /containers/{id}/stop":  OpStop,
 	"DELETE /containers/{id}":     OpRemove,
@@ -337,7 +339,7 @@ func (f *Fake) serve(op string, w http.ResponseWriter, r *http.Request) {
 		answer(w, f.wireStats())
 	case OpCreate:
 		f.serveCreate(w, r)
-	case OpStart, OpStop, OpRemove:
+	case OpInit, OpStart, OpStop, OpRemove:
 		f.serveAct(op, w, r)
 	case OpLogs:
 		f.serveLogs(w, r)

@@ -312,6 +312,8 @@ func (f *Fake) serveAct(op string, w http.ResponseWriter, r *http.Request) {
 	}
 	running := c.State == podman.StateRunning
 	switch op {
+	case OpInit: // the fake has no networks or mounts to set up
+		w.WriteHeader(http.StatusNoContent)
 	case OpStart:
 		f.serveStart(w, c)
 	case OpStop:
