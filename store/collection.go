@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 // modifyTries limits the read-modify-write rounds of Modify and Put. Each record should have one writer, so needing
@@ -23,21 +21,23 @@ type Record[T any] struct {
 // Collection is a typed view of the records under one prefix. It is stateless and safe for concurrent use.
 type Collection[T any] struct{ raw *untyped }
 
-func typed[T any](r Record[any]) Record[T] {
+//go:noinline
+func typed[T any](r Record[any], err error) (Record[T], error) {
 	out := Record[T]{Key: r.Key, Revision: r.Revision, Lease: r.Lease}
 	if r.Value != nil {
 		out.Value = *r.Value.(*T)
 	}
-	return out
+	return out, err
 }
 
+//go:noinline
 func allTyped[T any](records []Record[any]) []Record[T] {
 	if records == nil {
 		return nil
 	}
 	out := make([]Record[T], len(records))
 	for i, r := range records {
-		out[i] = typed[T](r)
+		out[i], _ = typed[T](r, nil)
 	}
 	return out
 }
@@ -50,15 +50,13 @@ func NewCollection[T any](m *Member, prefix, kind string) *Collection[T] {
 
 // Get reads a record with a quorum read. It fails with ErrNotFound or ErrUnreadable.
 func (c *Collection[T]) Get(ctx context.Context, key string) (Record[T], error) {
-	r, _, err := c.raw.get(ctx, key)
-	return typed[T](r), err
+	return typed[T](c.raw.getCurrent(ctx, key))
 }
 
 // GetStale reads a record from this member's local copy, which may be out of date, and works without a quorum. It fails
 // with ErrNotFound or ErrUnreadable.
 func (c *Collection[T]) GetStale(ctx context.Context, key string) (Record[T], error) {
-	r, _, err := c.raw.get(ctx, key, clientv3.WithSerializable())
-	return typed[T](r), err
+	return typed[T](c.raw.getStale(ctx, key))
 }
 
 // List returns all records in key order, and the store's revision. If some records are unreadable, it returns the rest
@@ -70,7 +68,7 @@ func (c *Collection[T]) List(ctx context.Context) ([]Record[T], int64, error) {
 
 // Create writes a new record and returns its revision. It fails with ErrExists if the key is taken.
 func (c *Collection[T]) Create(ctx context.Context, key string, value T, opts ...WriteOption) (int64, error) {
-	return c.raw.m.Commit(ctx, c.OpCreate(key, value, opts...))
+	return c.raw.commitCreate(ctx, key, value, opts)
 }
 
 // Update replaces the record that the caller read at revision rev and returns the new revision. It fails with
@@ -78,14 +76,13 @@ func (c *Collection[T]) Create(ctx context.Context, key string, value T, opts ..
 func (c *Collection[T]) Update(
 	ctx context.Context, key string, rev int64, value T, opts ...WriteOption,
 ) (int64, error) {
-	return c.raw.m.Commit(ctx, c.OpUpdate(key, rev, value, opts...))
+	return c.raw.commitUpdate(ctx, key, rev, value, opts)
 }
 
 // Delete removes the record if it is still at revision rev, which may be AnyRevision. It fails with ErrNotFound or
 // ErrConflict.
 func (c *Collection[T]) Delete(ctx context.Context, key string, rev int64, opts ...WriteOption) error {
-	_, err := c.raw.m.Commit(ctx, c.OpDelete(key, rev, opts...))
-	return err
+	return c.raw.commitDelete(ctx, key, rev, opts)
 }
 
 // Modify reads a record, calls change on its value, and writes the value back if it differs. It returns the record's

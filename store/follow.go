@@ -47,10 +47,16 @@ type Unreadable struct {
 // Follow returns fn's error, nil when ctx is done, or ErrClosed when the member stops. It retries after any other
 // error, with a backoff of up to two seconds.
 func (c *Collection[T]) Follow(ctx context.Context, fn func(Batch[T]) error) error {
-	f := follower{c: c.raw, fn: typedBatches(fn), watch: c.raw.watch}
+	return c.raw.follow(ctx, typedBatches(fn))
+}
+
+//go:noinline
+func (c *untyped) follow(ctx context.Context, fn func(Batch[any]) error) error {
+	f := follower{c: c, fn: fn, watch: c.watch}
 	return f.run(ctx)
 }
 
+//go:noinline
 func typedBatches[T any](fn func(Batch[T]) error) func(Batch[any]) error {
 	return func(b Batch[any]) error {
 		return fn(Batch[T]{

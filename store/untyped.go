@@ -13,7 +13,7 @@ import (
 )
 
 // untyped implements Collection[T] on values of type *T. Go compiles a generic method for every T, in every package
-// that can reach the type, so Collection's own methods only convert.
+// that can reach the type, so Collection's own methods only convert, and nothing that they call is inlined.
 type untyped struct {
 	m        *Member
 	prefix   string // full prefix, with a trailing slash
@@ -28,6 +28,36 @@ func newUntyped(m *Member, prefix, kind string, newValue func() any) *untyped {
 		}
 	}
 	return &untyped{m: m, prefix: root + prefix + "/", kind: kind, newValue: newValue}
+}
+
+//go:noinline
+func (c *untyped) getCurrent(ctx context.Context, key string) (Record[any], error) {
+	r, _, err := c.get(ctx, key)
+	return r, err
+}
+
+//go:noinline
+func (c *untyped) getStale(ctx context.Context, key string) (Record[any], error) {
+	r, _, err := c.get(ctx, key, clientv3.WithSerializable())
+	return r, err
+}
+
+//go:noinline
+func (c *untyped) commitCreate(ctx context.Context, key string, value any, opts []WriteOption) (int64, error) {
+	return c.m.Commit(ctx, c.put("create", key, 0, value, opts))
+}
+
+//go:noinline
+func (c *untyped) commitUpdate(
+	ctx context.Context, key string, rev int64, value any, opts []WriteOption,
+) (int64, error) {
+	return c.m.Commit(ctx, c.update(key, rev, value, opts))
+}
+
+//go:noinline
+func (c *untyped) commitDelete(ctx context.Context, key string, rev int64, opts []WriteOption) error {
+	_, err := c.m.Commit(ctx, c.delete(key, rev, opts))
+	return err
 }
 
 // get also returns the value's JSON.
