@@ -22,9 +22,10 @@ ifneq ($(OLD_GO),)
 $(error Piccolo needs Go $(shell sed -n 's/^go //p' go.mod) or newer, but found $(OLD_GO): install it from https://go.dev/dl)
 endif
 
-# All targets use the same flags, so that they share the build cache. Collecting garbage less often speeds up the compiler,
-# the linker and vet; -toolexec keeps that setting from the tests.
-export GOFLAGS := -buildvcs=false -trimpath "-toolexec=env GOGC=400 GOMEMLIMIT=1500MiB"
+# All targets use the same flags, so that they share the build cache; scripts/release/build repeats them. The linker would
+# discard the debugging information, and stack traces do not need it. The compiler, the linker and vet are faster if they
+# collect garbage only at a limit; -toolexec keeps that setting from the tests.
+export GOFLAGS := -buildvcs=false -trimpath -gcflags=all=-dwarf=false "-toolexec=env GOGC=off GOMEMLIMIT=1GiB"
 export CGO_ENABLED := 0
 # Property tests generate the same cases on every run. Use 0 for random cases.
 export RAPID_SEED ?= 1
@@ -188,18 +189,18 @@ figures: build ## Measure docs/benchmarks.json, and generate its page and the RE
 
 chaos: build ## Inject random faults into a lab cluster for MINUTES; SEED=n repeats a run (root)
 	scripts/deps lab
-	go build -o bin/chaos ./scripts/chaos
+	go build -ldflags '-s -w' -o bin/chaos ./scripts/chaos
 	bin/chaos -binary bin/piccolo -for $(MINUTES)m -seed $(SEED)
 
 chaos-data: build ## The same with PostgreSQL on a protected volume; FAULTS=n injects n faults quickly (root)
 	scripts/deps lab rootfs
-	go build -o bin/chaos ./scripts/chaos
+	go build -ldflags '-s -w' -o bin/chaos ./scripts/chaos
 	bin/chaos -binary bin/piccolo -database -boards 4 -clients 1 -traffic=false -switch bridge -within 10s \
 		-for $(MINUTES)m -faults $(FAULTS) -seed $(SEED)
 
 chaos-life: build ## Use a lab cluster as people do, for MINUTES or OPERATIONS=n; FROM=COMMIT begins with an upgrade (root)
 	scripts/deps lab rootfs life
-	go build -o bin/chaos ./scripts/chaos
+	go build -ldflags '-s -w' -o bin/chaos ./scripts/chaos
 	bin/chaos -binary bin/piccolo -life -for $(MINUTES)m -operations $(OPERATIONS) -losses $(LOSSES) -seed $(SEED) \
 		$(if $(FROM),-older $$(scripts/lab/build piccolo $(FROM)))
 

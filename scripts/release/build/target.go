@@ -48,7 +48,10 @@ func parseTargets(list string) (chosen []target, err error) {
 
 // env overrides those settings of the user's Go that would change the program.
 func (t target) env() []string {
-	env := []string{"CGO_ENABLED=0", "GOFLAGS=-buildvcs=false -trimpath", "GOWORK=off", "GOFIPS140=off", "GOAMD64=v1", "GOARM64=v8.0", "GOOS=" + t.system}
+	env := []string{
+		"GOFLAGS=-buildvcs=false -trimpath -gcflags=all=-dwarf=false", // as in the Makefile, to share its build cache
+		"CGO_ENABLED=0", "GOWORK=off", "GOFIPS140=off", "GOAMD64=v1", "GOARM64=v8.0", "GOOS=" + t.system,
+	}
 	if version, ok := strings.CutPrefix(t.arch, "armv"); ok {
 		return append(env, "GOARCH=arm", "GOARM="+version)
 	}
