@@ -65,6 +65,12 @@ type Deployer interface {
 		c apps.Change,
 		edit func(*workload.App) error,
 	) (workload.App, bool, error)
+	EditApp(
+		ctx context.Context,
+		name string,
+		c apps.Change,
+		edit func(*workload.AppRecord, workload.Rollout) error,
+	) (workload.AppRecord, error)
 	Restart(ctx context.Context, app string, c apps.Change, services ...string) error
 	SetReplicas(ctx context.Context, app string, c apps.Change, service string, n int) error
 	ForgetPath(ctx context.Context, key, node string) error

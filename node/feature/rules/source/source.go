@@ -229,6 +229,11 @@ func (s *syncer) sync(ctx context.Context, call action.Call) (string, error) {
 		s.etags.Store(name, version{next, c.etag})
 		return "", nil
 	}
+	if same, err := s.hasDeployedFiles(ctx, c); err != nil {
+		return "", c.failed(err)
+	} else if same {
+		return "", s.recordDigest(ctx, call, from, next)
+	}
 	app, err := s.prepare(ctx, committer(name, from), c, deploy.Choices{})
 	var notes []string
 	if err == nil {

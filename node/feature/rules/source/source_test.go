@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/feature/rules/action"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 )
@@ -312,4 +313,27 @@ func TestCommitKeepsOnlyTheVariablesThatItUses(t *testing.T) {
 	if got, want := project.File(".env").Text, "WHO=www\n"; got != want {
 		t.Errorf(".env = %q, want %q", got, want)
 	}
+}
+
+func TestFilesThatAnotherReleaseHasReadAreNoCommit(t *testing.T) {
+	const keys = `command: 'printf a\nb', volumes: ['./conf:/conf:ro', './conf/a:/a:ro']`
+	r, ctx := start(t), t.Context()
+	r.commit(keys, "\x00 1") // a kept project omits a binary file
+	_, err := r.follow(auth.RoleAdmin)
+	r.Must(err)
+	record, _, _ := r.Master.Apps().Rollout("shop")
+	earlier := *record.Source
+	earlier.Digest = "of another release"
+	_, _, err = r.Master.Apps().ReviseApp(ctx, "shop", apps.Change{Source: &earlier}, func(app *workload.App) error {
+		app.Services[0].Spec.Command = []string{"printf", "anb"}
+		return nil
+	})
+	r.Must(err)
+
+	r.sync("", 2)
+	if now, _, _ := r.Master.Apps().Rollout("shop"); *now.Source != *record.Source {
+		t.Errorf("source = %+v, want %+v", *now.Source, *record.Source)
+	}
+	r.commit(keys, "\x00 2")
+	r.sync("revision 3", 3)
 }
