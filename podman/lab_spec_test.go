@@ -37,7 +37,7 @@ func full(dir, link string) (podman.Spec, map[string]string) {
 		CapDrop: []string{"ALL"}, CapAdd: []string{"NET_RAW"}, SecurityOpt: []string{"no-new-privileges:true", "seccomp=unconfined", "unmask=/proc/acpi"},
 		ReadOnly: true, Sysctls: map[string]string{"net.ipv4.ip_unprivileged_port_start": "42"},
 		Ulimits: map[string]podman.Ulimit{"nofile": {Soft: 100, Hard: 200}, "nproc": {Soft: 300, Hard: 400}, "core": {}},
-		ShmSize: 2 << 20, OOMScoreAdj: 321, Limits: podman.Limits{CPU: 0.5, Memory: 64 << 20, PIDs: 50},
+		ShmSize: 2 << 20, OOMScoreAdj: 321, Umask: "0027", Limits: podman.Limits{CPU: 0.5, Memory: 64 << 20, PIDs: 50},
 		LogDriver: "k8s-file", LogOptions: map[string]string{"max-size": "10k"}, StopSignal: "SIGHUP", StopTimeout: 2 * time.Second,
 	}
 	return s, map[string]string{
@@ -50,7 +50,7 @@ func full(dir, link string) (podman.Spec, map[string]string) {
 		"show /proc/1/mountinfo":                             `/scratch \S*noexec`,
 		"show /bound/file":                                   `bound content`,
 		"show /dev/gpiochip9":                                `gpiochip9 <nil>`,
-		"show /proc/1/status":                                `NoNewPrivs:\s+1\nSeccomp:\s+0`,
+		"show /proc/1/status":                                `Umask:\s+0027[\s\S]*NoNewPrivs:\s+1\nSeccomp:\s+0`,
 		"show /proc/sys/net/ipv4/ip_unprivileged_port_start": `42`,
 		"show /proc/1/limits":                                `Max processes\s+300\s+400[\s\S]*Max open files\s+100\s+200`,
 		"show /proc/1/oom_score_adj":                         `321`,

@@ -233,3 +233,25 @@ func (l *failsOnce) Accept() (net.Conn, error) {
 	}
 	return l.Listener.Accept()
 }
+
+func TestServiceWithoutItsNameOnANetworkKeepsItsOtherNames(t *testing.T) {
+	names := NewTable(rules.State{
+		Network: workload.ClusterNetwork{
+			Range: topology.NetworkRanges()[0], Slot: 1,
+			Networks: []workload.AppNetwork{{Number: 1}, {Number: 2}},
+			Services: []workload.NetworkService{{
+				App: "shop", Name: "db", Number: 17,
+				Networks: []workload.ServiceNetwork{{Number: 1}, {Number: 2, NoServiceName: true, Aliases: []string{"store"}}},
+			}},
+		},
+		Local: []rules.Container{container("shop", "web", 6, 1), container("shop", "proxy", 5, 2)},
+	})
+	for _, c := range []struct {
+		from, name string
+		known      bool
+	}{{web, "db", true}, {shop, "db", false}, {shop, "tasks.db", false}, {shop, "store", true}, {shop, "db.shop", true}} {
+		if _, known := names.Lookup(c.name, netip.MustParseAddr(c.from)); known != c.known {
+			t.Errorf("%s from %s: known = %t, want %t", c.name, c.from, known, c.known)
+		}
+	}
+}
