@@ -125,7 +125,8 @@ test-lab: build ## Run the tests with real Podman, systemd and several hosts (ro
 	$(LAB_TEST) -tags lab -timeout 20m -parallel 1 -run '^Test(IoT|Exclusive)$$' ./scripts/system && exit $$status
 
 test-compose: build ## Compare SEEDS generated projects with Docker Compose; SEED=n repeats a run (root)
-	scripts/deps lab rootfs
+	scripts/deps lab rootfs compose
+	micromamba create -q -y -p $(CURDIR)/bin/conda --override-channels -c conda-forge docker-compose
 	scripts/lab/rootfs docker >/dev/null
 	go build -ldflags '-s -w' -o bin/ ./scripts/compose ./scripts/compose/probe
 	bin/compose -seed $(SEED) -seeds $(SEEDS)

@@ -40,7 +40,7 @@ func TestEverySupportedKeyIsGenerated(t *testing.T) {
 }
 
 func TestSeedsAreRepeatable(t *testing.T) {
-	a, b, other := generate(1, 0, false), generate(1, 0, false), generate(2, 0, false)
+	a, b, other := generate(1, 0), generate(1, 0), generate(2, 0)
 	if a.compose.String() != b.compose.String() || a.compose.at("services").String() == other.compose.at("services").String() {
 		t.Error("the seed does not determine the project")
 	}

@@ -21,12 +21,10 @@ func ungenerated() map[string]string {
 		"image":       "every service has it",
 		"build":       "both run the builder of the user's machine; the tests of the examples build images",
 		"deploy.mode": "Docker Compose has one node, so `global` means nothing to it",
-		"pre_start":   "Docker Compose runs it only in releases that Debian does not have",
+		"pre_start":   "Docker Compose 5.5, the newest in conda-forge, does not yet merge a hook with its service",
+		"umask":       "Docker Compose 5.5 does not know it yet",
 	}
 }
-
-// newerKeys lists the keys that Debian's Docker Compose does not know.
-func newerKeys() []string { return []string{"label_file", "post_start", "pre_stop"} }
 
 // oneOf returns a generator that sets a key to one of the values.
 func oneOf(key, claims string, values ...any) generator {

@@ -34,7 +34,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.binary, "binary", "bin/piccolo", "the Piccolo `binary` to test")
 	flag.StringVar(&o.probe, "probe", "bin/probe", "the `binary` of scripts/compose/probe")
-	flag.StringVar(&o.compose, "compose", "", "a `binary` of Docker Compose 2.32 or later, instead of Debian's; adds the keys that need it")
+	flag.StringVar(&o.compose, "compose", "bin/conda/bin/docker-compose", "the Docker Compose `binary` to compare with")
 	flag.Uint64Var(&o.seed, "seed", 0, "the first seed; 0 picks one")
 	flag.IntVar(&o.seeds, "seeds", 1, "the number of projects")
 	flag.IntVar(&o.parallel, "parallel", 3, "the number of projects that run at once")
@@ -112,7 +112,7 @@ func (t *testbed) trials(ctx context.Context, o options, table []row) int32 {
 	for n := range o.seeds {
 		group.Go(func() error {
 			seed, began := first+uint64(n), time.Now()
-			p := generate(seed, n, o.compose != "")
+			p := generate(seed, n)
 			trial := &trial{project: p, sides: sides(t, p.name), table: table, used: func(text string) { used.Store(text, true) }, log: func(step string) {
 				if o.verbose {
 					fmt.Printf("seed %d: %3.0f s: %s\n", seed, time.Since(began).Seconds(), step)

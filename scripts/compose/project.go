@@ -74,7 +74,7 @@ type service struct {
 }
 
 // generate returns the project for a seed. Each generator is applied to one service, unless it conflicts with all.
-func generate(seed uint64, number int, newer bool) *project {
+func generate(seed uint64, number int) *project {
 	p := &project{name: fmt.Sprint("s", seed), number: number, random: rand.New(rand.NewPCG(seed, 0)), files: map[string]file{}}
 	p.compose, p.names = object{"name": p.name}, []string{"plain", p.name + "-plain-1"}
 	p.files[".env"] = file{"GREETING=hello\nTOKEN='to ken'\n", 0o644}
@@ -91,7 +91,7 @@ func generate(seed uint64, number int, newer bool) *project {
 	})
 	for _, g := range all {
 		for _, n := range p.random.Perm(len(p.services) - 1) {
-			if s := p.services[n+1]; s.accepts(g.claims) && (newer || !slices.Contains(newerKeys(), g.key)) {
+			if s := p.services[n+1]; s.accepts(g.claims) {
 				s.claims = append(s.claims, strings.Fields(g.claims)...)
 				g.apply(s)
 				break

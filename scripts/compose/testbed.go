@@ -52,7 +52,7 @@ func (t *testbed) piccolo() string {
 	return fmt.Sprintf("env HOME='%s' XDG_CONFIG_HOME= '%s' ", t.home, t.Binary)
 }
 
-// start boots the lab. compose is a Docker Compose binary to use instead of Debian's, or empty.
+// start boots the lab. compose is the Docker Compose binary, which takes precedence over Debian's.
 func (t *testbed) start(ctx context.Context, probe, compose string) error {
 	t.Systemd = true
 	if err := t.Boot(ctx, 2, "bridge", 0); err != nil {
@@ -106,12 +106,11 @@ func (t *testbed) startDocker(ctx context.Context, probe, compose string) (strin
 		return "", err
 	}
 	t.dockerRoot = fmt.Sprintf("/proc/%d/root", pid)
-	if compose != "" {
-		program, err := os.ReadFile(compose)
-		plugins := filepath.Join(t.dockerRoot, "root/.docker/cli-plugins")
-		if err = cmp.Or(err, os.MkdirAll(plugins, 0o755), os.WriteFile(plugins+"/docker-compose", program, 0o755)); err != nil {
-			return "", err
-		}
+	plugin, err := os.ReadFile(compose)
+	plugins := filepath.Join(t.dockerRoot, "root/.docker/cli-plugins")
+	err = cmp.Or(err, os.MkdirAll(plugins, 0o755), os.WriteFile(plugins+"/docker-compose", plugin, 0o755))
+	if err != nil {
+		return "", err
 	}
 	program, err := os.Open(probe)
 	if err != nil {
