@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 // Attach connects to the streams of a new container, calls start to start it, and returns its exit code. It uses only
@@ -37,13 +39,14 @@ func (e *Engine) Attach(ctx context.Context, id string, o ExecOptions, start fun
 	if err := converse(ctx, conn, output, o, resize); err != nil && !errors.Is(err, unix.ECONNRESET) { // see over
 		return 0, fmt.Errorf("%s: %w", op, cmp.Or(ctx.Err(), err))
 	}
-	for pause := 5 * time.Millisecond; ; pause = min(2*pause, time.Second) { // see exitCode
+	pause := doubling.New(5*time.Millisecond, time.Second) // see exitCode
+	for {
 		c, err := e.Inspect(ctx, id)
 		if err != nil || c.State != StateRunning {
 			return c.ExitCode, err
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(pause.NextBackOff()):
 		case <-ctx.Done():
 			return 0, fmt.Errorf("%s: %w", op, ctx.Err())
 		}

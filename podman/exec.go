@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 // Size is the size of a terminal in characters.
@@ -224,15 +226,14 @@ func (e *Engine) execState(ctx context.Context, session string) (execState, erro
 // exitCode polls until the command exits. Its output may end a few milliseconds before Podman records the exit code, or
 // much earlier if the command closes its streams and keeps running.
 func (e *Engine) exitCode(ctx context.Context, session string) (int, error) {
-	pause := 5 * time.Millisecond
+	pause := doubling.New(5*time.Millisecond, time.Second)
 	for {
 		state, err := e.execState(ctx, session)
 		if err != nil || !state.Running {
 			return state.ExitCode, err
 		}
 		select {
-		case <-time.After(pause):
-			pause = min(2*pause, time.Second)
+		case <-time.After(pause.NextBackOff()):
 		case <-ctx.Done():
 			e.execKill(context.WithoutCancel(ctx), session)
 			return 0, fmt.Errorf("wait for a command in a container: %w", ctx.Err())

@@ -7,6 +7,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 const (
@@ -37,7 +39,7 @@ const (
 )
 
 func (m *Member) compactLoop(ctx context.Context) {
-	pause := countFirst
+	pause := doubling.New(countFirst, countLast)
 	next := time.Time{}
 	for {
 		select {
@@ -50,12 +52,11 @@ func (m *Member) compactLoop(ctx context.Context) {
 			m.opts.Logger.Warn("cannot compact the store's history; will retry after a later write", "err", err)
 		}
 		if did.compacted {
-			pause = countFirst
+			pause.Reset()
 			next = time.Time{}
 		}
 		if did.full && !time.Now().Before(next) && !m.countFreed(ctx) && err == nil {
-			next = time.Now().Add(pause)
-			pause = min(2*pause, countLast)
+			next = time.Now().Add(pause.NextBackOff())
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/store/cache"
+	"piccolo.io/piccolo/topology/doubling"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -127,8 +128,8 @@ func (s *SnapshotStore) Run(ctx context.Context, source Source) error {
 	defer due.Stop()
 	defer early.Stop()
 	defer check.Stop()
-	first := min(snapshotRetry, s.opts.Every)
-	for again := first; ; {
+	again := doubling.New(snapshotRetry, s.opts.Every)
+	for {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -144,10 +145,9 @@ func (s *SnapshotStore) Run(ctx context.Context, source Source) error {
 		}
 		wait := s.opts.Every
 		if err := s.saveChange(ctx, source); err == nil {
-			again = first
+			again.Reset()
 		} else if ctx.Err() == nil {
-			wait = again
-			again = min(2*again, s.opts.Every)
+			wait = again.NextBackOff()
 			s.opts.Logger.Warn("cannot take a snapshot of the store; will retry", "in", wait, "err", err)
 		}
 		due.Reset(wait)

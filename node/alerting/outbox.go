@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/doubling"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -157,7 +158,7 @@ func (n Notice) updateActive(a workload.Alert, d delivery, s Situation) (Notice,
 	case !n.Due.IsZero(), n.Count > 0 && d.repeat == 0:
 		return n, time.Time{}
 	case n.Count > 0:
-		at = n.Sent.Add(min(d.repeat<<min(n.Count-1, 11), maxRepeat))
+		at = n.Sent.Add(doubling.Nth(d.repeat, maxRepeat, n.Count-1))
 	case d.after > 0:
 		at = a.RaisedAt.Add(d.after)
 	}

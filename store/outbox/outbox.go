@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 var (
@@ -231,6 +233,7 @@ func (b *Outbox) ran(up time.Duration) time.Duration { return b.runBase + max(0,
 
 // Run writes entries until ctx is done, then flushes the queue and returns.
 func (b *Outbox) Run(ctx context.Context) error {
+	pauses := doubling.New(retryMin, retryMax)
 	retry := time.Duration(0)
 	for {
 		var again <-chan time.Time
@@ -247,9 +250,10 @@ func (b *Outbox) Run(ctx context.Context) error {
 			return nil
 		}
 		if err := b.flush(); err != nil {
-			retry = min(max(2*retry, retryMin), retryMax)
+			retry = pauses.NextBackOff()
 		} else {
 			retry = 0
+			pauses.Reset()
 		}
 	}
 }

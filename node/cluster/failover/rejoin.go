@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 const (
@@ -49,7 +50,7 @@ func (r *rejoin) run(ctx context.Context) error {
 	if r.c.m.Damage == "" && !r.c.outdated() {
 		return r.awaitSpace(ctx)
 	}
-	pause := rejoinMin
+	pause := doubling.New(rejoinMin, rejoinMax)
 	for {
 		err := r.tryOnce(ctx)
 		if err == nil {
@@ -62,12 +63,11 @@ func (r *rejoin) run(ctx context.Context) error {
 			r.c.logger.Warn("cannot rejoin yet; retrying", "error", err)
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(pause.NextBackOff()):
 		case <-r.c.checkEpochs: // another master may have appeared
 		case <-ctx.Done():
 			return nil
 		}
-		pause = min(2*pause, rejoinMax)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 const (
@@ -30,10 +31,10 @@ type courier struct {
 	outbox  alerting.Outbox
 	// unsaved is set if the last write of the outbox failed.
 	unsaved bool
-	// failing is the time of the first consecutive failure, retry the earliest next attempt, and pause the current
-	// backoff.
+	// failing is the time of the first consecutive failure, and retry the earliest next attempt.
 	failing, retry time.Time
-	pause          time.Duration
+	// failures counts the attempts since the last delivery.
+	failures int
 }
 
 // run delivers notifications until ctx is done. Only term cancels an attempt in progress.
@@ -90,8 +91,11 @@ func (c *courier) step(ctx context.Context) time.Duration {
 	}
 	answer, err := c.send(ctx, c.channel, message)
 	if err != nil {
+		pause := doubling.Nth(retryMin, retryMax, c.failures)
+		c.failures++
+		c.retry = time.Now().Add(pause)
 		c.failed(ctx, err)
-		return c.pause
+		return pause
 	}
 	if strings.HasPrefix(answer, channel.Partly) {
 		c.h.Logger.Warn("notification did not reach all recipients", "channel", c.channel.Name, "answer", answer)
@@ -99,7 +103,7 @@ func (c *courier) step(ctx context.Context) time.Duration {
 	c.outbox.Delivered(s.Now)
 	c.failing = time.Time{}
 	c.retry = time.Time{}
-	c.pause = 0
+	c.failures = 0
 	_ = c.save(ctx) // the next step retries
 	c.h.ClearAlert(ctx, alerting.FailingID(c.channel.Name))
 	return lookPause
@@ -124,8 +128,6 @@ func (c *courier) failed(ctx context.Context, err error) {
 		c.failing = time.Now()
 		c.h.Logger.Warn("cannot send notification, retrying", "channel", c.channel.Name, "error", err)
 	}
-	c.pause = min(max(2*c.pause, retryMin), retryMax)
-	c.retry = time.Now().Add(c.pause)
 	if time.Since(c.failing) >= failingTimeout {
 		c.h.RaiseAlert(ctx, workload.Alert{
 			ID: alerting.FailingID(c.channel.Name), Kind: alerting.ChannelFailing, Severity: workload.SeverityWarning,

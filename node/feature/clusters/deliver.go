@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 const (
@@ -54,11 +55,11 @@ type attempt struct {
 	state string
 	// progress describes the transfer of an image.
 	progress string
-	// refusal is the reason why the child rejected the delivery. next is the time of the next retry, and pause the
-	// current backoff.
-	refusal string
-	next    time.Time
-	pause   time.Duration
+	// refusal is the reason why the child rejected the delivery. next is the time of the next retry, and failures
+	// counts the rejections of this version.
+	refusal  string
+	next     time.Time
+	failures int
 }
 
 func (m *manager) attempt(id, name string) attempt {
@@ -90,7 +91,7 @@ func (m *manager) deliver(ctx context.Context, id string, s *session) {
 			switch wait := time.Until(last.next); {
 			case last.version != d.version:
 				m.setAttempt(id, d.name, attempt{}) // the last refusal was about another revision
-				last = attempt{version: d.version, pause: firstResend / 2}
+				last = attempt{version: d.version}
 			case last.refusal == "": // accepted; the next summary will confirm it
 				continue
 			case wait > 0 && last.state == d.state:
@@ -107,9 +108,10 @@ func (m *manager) deliver(ctx context.Context, id string, s *session) {
 				last = attempt{}
 			case err != nil:
 				last.refusal = err.Error()
-				last.pause = min(2*last.pause, lastResend)
-				last.next = time.Now().Add(last.pause)
-				next = loop.Earlier(next, last.pause)
+				pause := doubling.Nth(firstResend, lastResend, last.failures)
+				last.failures++
+				last.next = time.Now().Add(pause)
+				next = loop.Earlier(next, pause)
 				m.h.Logger.Info("child cluster rejected an app or policy",
 					"cluster", m.name(id), "name", d.name, "error", err)
 			}

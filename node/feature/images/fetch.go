@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/topology/doubling"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -324,7 +325,9 @@ func (f *Fetcher) await(ctx context.Context, n Neighbour, digest string, progres
 	began := f.now()
 	moved := began
 	before := int64(-1)
-	for pause := f.neighbourPause / 16; ; pause = min(2*pause, f.neighbourPause) {
+	pauses := doubling.New(f.neighbourPause/16, f.neighbourPause)
+	for {
+		pause := pauses.NextBackOff()
 		have, whole, coming, err := n.Progress(ctx, digest)
 		now := f.now()
 		switch {

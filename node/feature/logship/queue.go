@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 const (
@@ -159,7 +160,9 @@ func (q *queue) run(ctx context.Context) {
 
 // deliver sends lines, with retries. It returns false if ctx is done first.
 func (q *queue) deliver(ctx context.Context, lines []line) bool {
-	for pause := retryMin; len(lines) > 0; pause = min(2*pause, retryMax) {
+	pauses := doubling.New(retryMin, retryMax)
+	for len(lines) > 0 {
+		pause := pauses.NextBackOff()
 		q.failingSince = cmp.Or(q.failingSince, time.Now())
 		err := q.attempt(ctx, lines)
 		switch {

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 const (
@@ -35,7 +36,7 @@ func (f failures) pause() time.Duration {
 	if f.count < freeAttempts {
 		return 0
 	}
-	return min(time.Second<<min(f.count-freeAttempts, 10), maxPause) - time.Since(f.last)
+	return doubling.Nth(time.Second, maxPause, f.count-freeAttempts) - time.Since(f.last)
 }
 
 // hash runs work, which hashes a password. Calls are serialized because each hash needs 19 MiB.

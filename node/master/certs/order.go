@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 const (
@@ -93,6 +94,8 @@ type failedOrder struct {
 	settings string
 	at       time.Time
 	pause    time.Duration
+	// rounds counts the pauses so far.
+	rounds int
 	// restarts is the result of Manager.retries before the last order, and early counts the orders during this pause.
 	restarts, early int
 }
@@ -104,7 +107,8 @@ func (f failedOrders) add(host, settings string, restarts int, now time.Time) ti
 	o := f[host]
 	o.early++
 	if !o.pauses(now) {
-		o = failedOrder{settings: settings, at: now, pause: min(max(2*o.pause, certificatesEvery), maxOrderPause)}
+		pause := doubling.Nth(certificatesEvery, maxOrderPause, o.rounds)
+		o = failedOrder{settings: settings, at: now, pause: pause, rounds: o.rounds + 1}
 	}
 	o.restarts = restarts
 	f[host] = o

@@ -9,8 +9,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cenkalti/backoff/v7"
+
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 const (
@@ -50,7 +53,7 @@ type Audit struct {
 type refusals struct {
 	last   auth.AuditEntry
 	count  int
-	window time.Duration
+	window backoff.BackOff
 	timer  *time.Timer
 }
 
@@ -120,9 +123,10 @@ func (a *Audit) first(e auth.AuditEntry) bool {
 		a.logger.Debug("denial not audited", "principal", e.Principal, "action", e.Action, "resource", e.Resource)
 		return false
 	}
+	window := doubling.New(a.every, deniedMax)
 	a.denied[e.Principal] = &refusals{
-		window: a.every,
-		timer:  time.AfterFunc(a.every, func() { a.endWindow(e.Principal) }),
+		window: window,
+		timer:  time.AfterFunc(window.NextBackOff(), func() { a.endWindow(e.Principal) }),
 	}
 	return true
 }
@@ -141,8 +145,7 @@ func (a *Audit) endWindow(principal string) {
 	}
 	a.put(r.summary())
 	r.count = 0
-	r.window = min(2*r.window, deniedMax)
-	r.timer.Reset(r.window)
+	r.timer.Reset(r.window.NextBackOff())
 }
 
 func (r *refusals) summary() auth.AuditEntry {

@@ -29,6 +29,7 @@ import (
 	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/network/tunnel"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 // DaemonCommands returns the daemon and the hidden commands that it starts; see DaemonOptions.
@@ -284,7 +285,7 @@ func StartPause(failures int) time.Duration {
 	if failures < 2 {
 		return 0
 	}
-	return min(time.Second<<min(failures-2, 10), maxStartPause)
+	return doubling.Nth(time.Second, maxStartPause, failures-2)
 }
 
 func (a *Commands) storageStep(c *ucli.Context) error {

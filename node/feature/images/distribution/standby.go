@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 const (
@@ -37,21 +38,21 @@ func MissingStandby(h *feature.Host, node string) []string {
 
 // FetchStandby keeps the images of the services that the node may have to take over in Podman, until ctx is done.
 func (k *Images) FetchStandby(ctx context.Context) error {
-	for delay := standbyAgain; ctx.Err() == nil; {
+	delay := doubling.New(standbyAgain, time.Hour)
+	for ctx.Err() == nil {
 		k.mu.Lock()
 		images := k.standby
 		k.mu.Unlock()
 		if k.keepStandby(ctx, images) {
-			delay = standbyAgain
+			delay.Reset()
 			continue
 		}
 		// A failed pull may itself change Podman's storage, so only a new plan cuts this delay short.
 		select {
 		case <-k.standbyChanged:
-		case <-time.After(delay):
+		case <-time.After(delay.NextBackOff()):
 		case <-ctx.Done():
 		}
-		delay = min(2*delay, time.Hour)
 	}
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/eclipse/paho.mqtt.golang/packets"
 
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 // This file is an MQTT 3.1.1 subscriber at QoS 0. It uses only the library's packet codec. The library's client
@@ -35,7 +36,8 @@ var errRejected = errors.New("the broker rejected the connection")
 // follow stays subscribed until ctx is done.
 func (s *Signals) follow(ctx context.Context, f *feed, to target) {
 	var login []byte
-	for delay := minRetry; ; delay = min(2*delay, maxRetry) {
+	delays := doubling.New(minRetry, maxRetry)
+	for {
 		began := time.Now()
 		var err error
 		if to.secret != "" && login == nil {
@@ -50,11 +52,13 @@ func (s *Signals) follow(ctx context.Context, f *feed, to target) {
 		if s.setOffline(f, err.Error()) {
 			s.opts.Logger.Warn("lost the MQTT broker; reconnecting", "app", to.app, "error", err)
 		}
+		if time.Since(began) > maxRetry {
+			delays.Reset()
+		}
+		delay := delays.NextBackOff()
 		if errors.Is(err, errRejected) {
 			login = nil // the secret may have changed
 			delay = loginRetry
-		} else if time.Since(began) > maxRetry {
-			delay = minRetry
 		}
 		if !wake.Sleep(ctx, delay) {
 			return

@@ -6,6 +6,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/imageref"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 // verdict is what an app's history says about an image for one service.
@@ -25,7 +26,7 @@ func (v verdict) available() bool { return !v.current && !v.rejected }
 // revision. It ends if the clock is set back.
 func (v verdict) paused(now time.Time) bool {
 	elapsed := now.Sub(v.tried)
-	return 0 <= elapsed && elapsed < askEvery<<v.misses/2
+	return 0 <= elapsed && elapsed < doubling.Nth(askEvery/2, 0, v.misses)
 }
 
 // judge returns the verdict for a service of the app's standing revision.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 // freezer is the control file of a cgroup: freezer.state in version 1, and cgroup.freeze in version 2.
@@ -120,7 +121,8 @@ func Freeze(ctx context.Context, files []string) (thaw func() error, err error) 
 
 // freezeAll polls, because version 1 has no event for the frozen state.
 func freezeAll(ctx context.Context, files []string) error {
-	for delay := time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
+	delay := doubling.New(time.Millisecond, 100*time.Millisecond)
+	for {
 		all := true
 		for _, file := range files {
 			done, err := freezer(file).freeze()
@@ -131,7 +133,7 @@ func freezeAll(ctx context.Context, files []string) error {
 		}
 		if all {
 			return nil
-		} else if !wake.Sleep(ctx, delay) {
+		} else if !wake.Sleep(ctx, delay.NextBackOff()) {
 			return context.Cause(ctx)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 const (
@@ -36,12 +37,13 @@ func (r *retrier) retry(ctx context.Context, attempt func() error) error {
 	}
 	err := attempt()
 	start := time.Now()
-	for pause := minPause; ; pause = min(2*pause, maxPause) {
+	pause := doubling.New(minPause, maxPause)
+	for {
 		if !errors.As(err, new(temporary)) {
 			r.reached.Store(true)
 			return err
 		}
-		if time.Since(start) >= limit || !wake.Sleep(ctx, pause) {
+		if time.Since(start) >= limit || !wake.Sleep(ctx, pause.NextBackOff()) {
 			r.reached.Store(false)
 			return cmp.Or(context.Cause(ctx), err)
 		}

@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 const (
@@ -242,9 +243,9 @@ func (st *state) untilDue(t task, now time.Time) time.Duration {
 func (t task) backoff(failures int) time.Duration {
 	doublings := min(failures-1, 6)
 	if t.Stop { // each attempt may stop a service
-		doublings = min(2*failures, 20)
+		doublings = 2 * failures
 	}
-	return min(time.Minute<<doublings, t.every())
+	return doubling.Nth(time.Minute, t.every(), doublings)
 }
 
 // mustSettle reports whether the next attempt waits after the data has appeared: see settle.

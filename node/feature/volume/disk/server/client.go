@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/topology/doubling"
 )
 
 const (
@@ -129,14 +130,14 @@ func (c *Client) superviseService(ctx context.Context, disks []Disk, start func(
 	}
 
 	unanswered := false // the service has been started, and has not replied since
-	pause := firstRetry
+	pause := doubling.New(firstRetry, lastRetry)
 	lastContact := time.Now()
 	for ctx.Err() == nil {
 		var outdated, idle bool
 		c.watch(ctx, disks, func(s snapshot) bool {
 			c.setViews(s.Disks, start)
 			c.installed = c.installed || s.Binary == binaryID()
-			pause = firstRetry
+			pause.Reset()
 			lastContact = time.Time{}
 			unanswered = false
 			outdated = !c.installed
@@ -170,8 +171,7 @@ func (c *Client) superviseService(ctx context.Context, disks []Disk, start func(
 			if !outdated && !idle && !unit.Stopping() {
 				c.setViews(c.viewsWithoutService(disks, err), start)
 			}
-			wake.Sleep(ctx, pause)
-			pause = min(2*pause, lastRetry)
+			wake.Sleep(ctx, pause.NextBackOff())
 		}
 	}
 }
@@ -296,13 +296,14 @@ func (c *Client) report() {
 func (c *Client) keepMounted(ctx context.Context, id string, m *mounter) {
 	var previous step
 	var retryAt time.Time
-	for pause := firstRetry; ctx.Err() == nil; {
+	pause := doubling.New(firstRetry, lastRetry)
+	for ctx.Err() == nil {
 		next, mounted, gone := c.nextStep(id, m)
 		if gone {
 			return
 		}
 		if !reflect.DeepEqual(next, previous) {
-			pause = firstRetry
+			pause.Reset()
 			retryAt = time.Time{}
 		}
 		if next.Do == "" || time.Now().Before(retryAt) {
@@ -323,8 +324,7 @@ func (c *Client) keepMounted(ctx context.Context, id string, m *mounter) {
 		err := c.runStep(ctx, next)
 		// Wait after a success too: the view that results from the step may not have arrived yet.
 		previous = next
-		retryAt = time.Now().Add(pause)
-		pause = min(2*pause, lastRetry)
+		retryAt = time.Now().Add(pause.NextBackOff())
 		c.mu.Lock()
 		m.problem = ""
 		if err != nil && ctx.Err() == nil {
