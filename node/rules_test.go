@@ -69,7 +69,7 @@ var owners = []struct {
 	{"github.com/aws/", []string{"node/feature/volume/target"}},
 	{"github.com/pkg/sftp", []string{"node/feature/volume/target"}},
 	{"github.com/compose-spec/compose-go", []string{"node/workload/compose"}},
-	{"go.yaml.in/yaml/v4", []string{"node/workload/compose"}},
+	{"golang.org/x/text/encoding", []string{"topology/textfile"}},
 	{"github.com/shirou/gopsutil", []string{"readiness", "node/agent", "node/host/machine"}},
 	{"github.com/chromedp/", nil}, // for tests only
 	{"github.com/vishvananda/", []string{"node/host/netmon", "node/network"}},
@@ -285,6 +285,24 @@ func TestLibrariesAreImportedOnlyByTheirOwners(t *testing.T) {
 				if strings.HasPrefix(to, o.library) && !owned {
 					t.Errorf("%s imports %s, which only %v may import", s.name, to, o.dirs)
 				}
+			}
+		}
+	}
+}
+
+func TestOnlyTextfileRemovesByteOrderMarks(t *testing.T) {
+	for _, s := range sources(t) {
+		editsInPlace := s.dir == "node/workload/envfile" // it keeps the mark, like every other byte
+		if s.test || editsInPlace {
+			continue
+		}
+		for n := range ast.Preorder(s.file) {
+			literal, ok := n.(*ast.BasicLit)
+			if !ok {
+				continue
+			}
+			if text, _ := strconv.Unquote(literal.Value); strings.Contains(text, "\ufeff") {
+				t.Errorf("%s handles a byte order mark: use textfile.Decode", s.files.Position(literal.Pos()))
 			}
 		}
 	}

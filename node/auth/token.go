@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/topology/lean"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // Kind is a token's prefix, which encodes its purpose and version.
@@ -138,7 +139,7 @@ func splitToken(s string, want Kind) (Token, error) {
 	if len(s) > maxTokenInput {
 		return Token{}, fmt.Errorf("%w: %d bytes, expected %d", ErrTokenTooLong, len(s), tokenLength)
 	}
-	s = strings.Trim(s, " \t\r\n\v\f\u00a0\ufeff\"'`“”‘’")
+	s = strings.Trim(textfile.Decode(s), " \t\r\n\v\f\u00a0\"'`“”‘’")
 	if s == "" {
 		return Token{}, fmt.Errorf("%w: create one with `piccolo token create` on a master", ErrTokenEmpty)
 	}

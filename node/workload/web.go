@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/topology/lean"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // Web routes HTTP requests for a hostname to a service. Every node serves the hostname.
@@ -90,6 +91,7 @@ type Certificate struct {
 
 // NewCertificate parses a PEM certificate chain and key.
 func NewCertificate(text []byte) (Certificate, error) {
+	text = textfile.Decode(text)
 	pair, err := tls.X509KeyPair(text, text)
 	if err != nil {
 		return Certificate{}, err
@@ -106,6 +108,7 @@ func NewCertificate(text []byte) (Certificate, error) {
 // CheckCertificate returns an error unless text holds a PEM certificate chain and key that are valid for host and have
 // not expired.
 func CheckCertificate(text []byte, host string, now time.Time) error {
+	text = textfile.Decode(text)
 	pair, err := tls.X509KeyPair(text, text)
 	if err != nil {
 		return errors.New("must contain the certificate, its intermediate certificates and the private key in PEM format")

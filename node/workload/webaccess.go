@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/topology/lean"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // WebAccess restricts a website. A request must meet every condition that is set.
@@ -64,7 +65,7 @@ var (
 // ParseWebLogins parses the secret of WebAccess.BasicAuth, by user. Its errors do not quote the content.
 func ParseWebLogins(content []byte) (map[string]WebLogin, error) {
 	logins := map[string]WebLogin{}
-	for i, line := range strings.Split(strings.TrimPrefix(string(content), "\ufeff"), "\n") {
+	for i, line := range strings.Split(textfile.Decode(string(content)), "\n") {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
 		}

@@ -10,11 +10,10 @@ import (
 	"time"
 
 	"filippo.io/age"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // MaxKeyFile is the maximum size of a recovery key file, in bytes.
@@ -90,13 +89,6 @@ func (k Key) Encode() []byte {
 	return b.Bytes()
 }
 
-// DecodeText returns the content of a text file as UTF-8. A byte order mark, which may select UTF-16, is removed.
-func DecodeText(content []byte) string {
-	// Invalid UTF-16 is replaced, not rejected.
-	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), content)
-	return string(text)
-}
-
 var commentPattern = lean.Regexp(`^# ([a-z ]+): (\S+)$`)
 
 // ParseKey parses the output of Encode. Its errors never include the content of the file.
@@ -121,7 +113,7 @@ func parseKey(text []byte) (k Key, err error) {
 		"created":     &created,
 	}
 	n := 0
-	for line := range strings.Lines(DecodeText(text)) {
+	for line := range strings.Lines(textfile.Decode(string(text))) {
 		n++
 		line = strings.TrimSpace(line)
 		switch {
@@ -167,7 +159,7 @@ func CheckOverwrite(name string) error {
 	}
 	content, _ := os.ReadFile(name) // an unreadable file cannot be identified
 	// An archive may contain a key, but also has NUL bytes.
-	if text := DecodeText(content); strings.Contains(text, keyPrefix) && !strings.Contains(text, "\x00") {
+	if text := textfile.Decode(string(content)); strings.Contains(text, keyPrefix) && !strings.Contains(text, "\x00") {
 		return topology.Invalidf("refusing to overwrite %s, which is a recovery key: choose another file name", name)
 	}
 	return nil

@@ -88,7 +88,7 @@ type Terminal struct {
 	Text func(cell any) string
 	// Password prompts twice without echo, or reads the first line of In if that is not a terminal.
 	Password func() (string, error)
-	// ReadFile reads a small, nonempty file, or In if path is "-".
+	// ReadFile reads a small, nonempty text file, or In if path is "-", and returns it as UTF-8.
 	ReadFile func(path string) ([]byte, error)
 	// Service returns APP/SERVICE for the name of a service: that of the project, or else of the only app that has it.
 	Service func(name string) (string, error)

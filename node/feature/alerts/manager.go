@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // manager manages the alerting configuration and sends notifications. It is safe for concurrent use.
@@ -102,10 +103,10 @@ func (m *manager) current() alerting.Config {
 	return r.Value
 }
 
-// secret returns a secret without the byte order mark and white space that an editor or echo may add.
+// secret returns the text of a secret, without the white space that an editor or echo may add.
 func (m *manager) secret(name string) (string, bool) {
 	f, err := m.h.File(workload.KindSecret, name)
-	return strings.TrimSpace(strings.TrimPrefix(string(f.Content), "\ufeff")), err == nil
+	return strings.TrimSpace(textfile.Decode(string(f.Content))), err == nil
 }
 
 func (m *manager) getAlertConfig(context.Context, auth.Principal, op.None) (alerting.Config, error) {

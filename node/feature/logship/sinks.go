@@ -20,6 +20,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // connect opens a sink for the queue's target, using the current secrets.
@@ -33,10 +34,11 @@ func (q *queue) connect(ctx context.Context) (sink, error) {
 		if name == "" {
 			continue
 		}
-		var err error
-		if secrets[name], err = q.opts.Secret(ctx, name); err != nil {
+		content, err := q.opts.Secret(ctx, name)
+		if err != nil {
 			return nil, fmt.Errorf("get secret %s: %w", name, err)
 		}
+		secrets[name] = textfile.Decode(content)
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if t.CA != "" {

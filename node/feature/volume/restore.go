@@ -21,6 +21,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // RestoreRequest selects volumes and the state to restore.
@@ -635,5 +636,5 @@ func readKey(name string) (string, error) {
 		return "", api.Invalidf("cannot read the recovery key: %w", err)
 	}
 	_, err = clusterbackup.ParseKey(text)
-	return clusterbackup.DecodeText(text), err
+	return textfile.Decode(string(text)), err
 }

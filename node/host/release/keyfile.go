@@ -5,6 +5,8 @@ import (
 	"io"
 	"os"
 	"strings"
+
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // maxKeyFile is the maximum size of a key file in bytes.
@@ -25,6 +27,7 @@ func ReadKeys(text string) (keys []string, err error) {
 	if err != nil || len(content) > maxKeyFile { // do not echo text: it may be a private key
 		return nil, errors.New("must be a minisign public key or a small, readable key file")
 	}
+	content = textfile.Decode(content)
 	if key, err := ParseKey(string(content)); err == nil || len(strings.Fields(string(content))) == 0 {
 		return []string{key}, err
 	}

@@ -1,7 +1,6 @@
 package release
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/topology/lean"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // Names of the files that accompany the tarballs.
@@ -63,7 +63,7 @@ func CheckVersion(version string) error {
 // Parse decodes and validates a manifest. It does not check the signature; see [Verify].
 func Parse(manifest []byte) (Manifest, error) {
 	var m Manifest
-	err := json.Unmarshal(bytes.TrimPrefix(manifest, []byte(byteOrderMark)), &m)
+	err := json.Unmarshal(textfile.Decode(manifest), &m)
 	if err == nil {
 		err = m.validate()
 	}

@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"aead.dev/minisign"
-)
 
-const byteOrderMark = "\ufeff"
+	"piccolo.io/piccolo/topology/textfile"
+)
 
 var (
 	// ErrUntrusted means that the signature was not made with any of the given keys.
@@ -60,7 +60,7 @@ func KeyID(key string) string {
 
 // publicKey parses a public key. Its errors never quote text, which may be a private key.
 func publicKey(text string) (key minisign.PublicKey, err error) {
-	line := strings.TrimSpace(strings.TrimPrefix(text, byteOrderMark))
+	line := strings.TrimSpace(textfile.Decode(text))
 	if strings.HasPrefix(line, "untrusted comment:") {
 		_, line, _ = strings.Cut(line, "\n")
 	}

@@ -15,6 +15,7 @@ import (
 
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 const (
@@ -48,7 +49,7 @@ type DNS struct {
 }
 
 func (d DNS) provider() (provider, error) {
-	secret := strings.TrimSpace(strings.TrimPrefix(string(d.Secret), "\ufeff"))
+	secret := strings.TrimSpace(textfile.Decode(string(d.Secret)))
 	if d.Config.Provider == topology.DNSCloudflare {
 		return newCloudflare(cmp.Or(d.Client, http.DefaultClient), secret)
 	}

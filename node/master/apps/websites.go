@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // websiteFile returns the requested file if it holds the certificate or the passwords of a website in plan.
@@ -50,8 +51,9 @@ func (m *Manager) Expiries() map[string]time.Time {
 				continue
 			}
 			secret, _ := m.filesOf(workload.KindSecret).Get(s.Web.Secret)
-			start := max(0, bytes.Index(secret.Value.Content, []byte("-----BEGIN CERTIFICATE")))
-			if block, _ := pem.Decode(secret.Value.Content[start:]); block != nil {
+			text := textfile.Decode(secret.Value.Content)
+			start := max(0, bytes.Index(text, []byte("-----BEGIN CERTIFICATE")))
+			if block, _ := pem.Decode(text[start:]); block != nil {
 				if c, err := x509.ParseCertificate(block.Bytes); err == nil {
 					out[s.Web.Host] = c.NotAfter
 				}

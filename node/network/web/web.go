@@ -22,6 +22,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 const (
@@ -314,6 +315,7 @@ func (s *Server) fetch(ctx context.Context, w workload.Web) (*tls.Certificate, e
 	if err != nil {
 		return nil, err
 	}
+	text = textfile.Decode(text)
 	pair, err := tls.X509KeyPair(text, text)
 	return &pair, err
 }

@@ -20,7 +20,7 @@ import (
 
 // convert builds the app from the merged model and records any findings. It reports whether it produced an app.
 func (p *project) convert(model map[string]any) bool {
-	p.rawEnvFiles = extractRawEnvFiles(model)
+	p.containerEnvFiles = extractEnvFiles(model)
 	err := guarded(func() (err error) {
 		p.compose, err = loader.ModelToProject(model, p.opts, p.details)
 		return err

@@ -1,7 +1,6 @@
 package compose
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -13,6 +12,7 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/workload/keptproject"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // The files that Piccolo adds to a fetched project. They reach no container.
@@ -143,8 +143,7 @@ func (p *project) readFetched() error {
 	}
 	p.fetched = &fetchedProject{}
 	text, err := os.ReadFile(file)
-	text = bytes.TrimPrefix(text, []byte("\ufeff"))
-	if err := cmp.Or(err, json.Unmarshal(text, p.fetched)); err != nil {
+	if err := cmp.Or(err, json.Unmarshal(textfile.Decode(text), p.fetched)); err != nil {
 		return fmt.Errorf("%s: %w; fetch the project again into an empty directory", FetchedFile, err)
 	}
 	for _, name := range slices.Concat(p.fetched.ComposeFiles, p.fetched.EnvFiles) {

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -13,7 +14,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/compose-spec/compose-go/v2/loader"
@@ -24,6 +24,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/topology/lean"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // Options configures Load.
@@ -200,8 +201,8 @@ type project struct {
 	// built lists the services whose images are built from the project, now or earlier.
 	built []string
 
-	// rawEnvFiles is the result of extractRawEnvFiles.
-	rawEnvFiles map[string][]types.EnvFile
+	// containerEnvFiles is the result of extractEnvFiles.
+	containerEnvFiles map[string][]types.EnvFile
 	// jobNames lists the services that the files define under jobs.
 	jobNames []string
 
@@ -307,14 +308,26 @@ func (p *project) environment(o Options) error {
 		files = append(slices.Clip(files), variables)
 	}
 	p.inputs.envFiles = append(p.inputs.envFiles, files...)
+	more := types.Mapping{}
+	lookup := func(name string) (string, bool) {
+		if value, ok := p.env[name]; ok {
+			return value, true
+		}
+		return more.Resolve(name)
+	}
 	for _, file := range files {
 		if err := cmp.Or(p.checkSize(file), p.checkLineEnds(file)); err != nil {
 			return err
 		}
-	}
-	more, err := dotenv.GetEnvFromFile(p.env, files)
-	if err != nil {
-		return errors.New(inUTF16(err.Error()))
+		text, err := os.ReadFile(file)
+		if errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("env file %s not found", file)
+		} else if err != nil {
+			return err
+		}
+		if err := dotenv.ParseWithFormat(bytes.NewReader(textfile.Decode(text)), file, more, lookup, ""); err != nil {
+			return err
+		}
 	}
 	p.env.Merge(more)
 	return nil
@@ -344,7 +357,7 @@ func (p *project) checkLineEnds(path string) error {
 	if info, err := p.folder.stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxFile {
 		return nil
 	}
-	if text, _ := os.ReadFile(path); afterCR.Compiled().Match(text) {
+	if text, _ := os.ReadFile(path); afterCR.Compiled().Match(textfile.Decode(text)) {
 		return fmt.Errorf("%s has CR line endings; save it with LF or CRLF line endings", display(path, p.dir))
 	}
 	return nil
@@ -428,8 +441,8 @@ func (p *project) open(name string, stdin io.Reader) error {
 	if len(s.docs) == 0 {
 		return fmt.Errorf("%s: the file is empty", shown)
 	}
-	if len(p.sources) == 0 && len(b) <= workload.MaxOriginal && utf8.Valid(b) {
-		p.text = strings.ReplaceAll(strings.TrimPrefix(string(b), "\ufeff"), "\r\n", "\n")
+	if text := textfile.Decode(string(b)); len(p.sources) == 0 && len(text) <= workload.MaxOriginal {
+		p.text = strings.ReplaceAll(text, "\r\n", "\n")
 	}
 	s.main = true
 	p.sources = append(p.sources, s)

@@ -6,18 +6,19 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"piccolo.io/piccolo/topology/textfile"
 )
 
-// extractRawEnvFiles removes the env_file lists that have a raw file from the model, and returns them by the
-// path of their container. compose-go supports that format only through a global table.
-func extractRawEnvFiles(model map[string]any) map[string][]types.EnvFile {
+// extractEnvFiles removes the env_file lists from the model, and returns them by the path of their container.
+// compose-go reads only UTF-8, and supports the raw format only through a global table.
+func extractEnvFiles(model map[string]any) map[string][]types.EnvFile {
 	taken := map[string][]types.EnvFile{}
 	for _, c := range containers(model) {
 		entries, _ := c.keys["env_file"].([]any)
@@ -32,7 +33,7 @@ func extractRawEnvFiles(model map[string]any) map[string][]types.EnvFile {
 				Required: fmt.Sprint(long["required"]) != "false",
 			})
 		}
-		if slices.ContainsFunc(files, func(f types.EnvFile) bool { return f.Format == "raw" }) {
+		if len(files) > 0 {
 			taken[strings.Join(c.path, "/")] = files
 			delete(c.keys, "env_file")
 		}
@@ -40,10 +41,10 @@ func extractRawEnvFiles(model map[string]any) map[string][]types.EnvFile {
 	return taken
 }
 
-// readEnvFiles adds the variables of the files from extractRawEnvFiles to the service's environment, with compose-go's
+// readEnvFiles adds the variables of the files from extractEnvFiles to the service's environment, with compose-go's
 // precedence.
 func (s *service) readEnvFiles() {
-	files := s.rawEnvFiles[strings.Join(append([]string{"services", s.written}, s.hookPath...), "/")]
+	files := s.containerEnvFiles[strings.Join(append([]string{"services", s.written}, s.hookPath...), "/")]
 	if files == nil {
 		return
 	}
@@ -52,6 +53,7 @@ func (s *service) readEnvFiles() {
 	known := s.env.Clone().Merge(own)
 	for _, f := range files {
 		text, err := os.ReadFile(f.Path)
+		text = textfile.Decode(text)
 		switch name := display(f.Path, s.dir); {
 		case errors.Is(err, fs.ErrNotExist) && !bool(f.Required):
 			continue
@@ -73,7 +75,7 @@ func (s *service) readEnvFiles() {
 // parseRaw reads an env file as `docker run --env-file` does: a value is the rest of its line, and a name alone takes
 // its value from the environment. Errors do not quote the line, which may be a password.
 func parseRaw(text, file string, vars map[string]string, lookup func(string) (string, bool)) error {
-	for n, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
+	for n, line := range strings.Split(text, "\n") {
 		line = strings.TrimLeftFunc(strings.TrimSuffix(line, "\r"), unicode.IsSpace)
 		name, value, set := strings.Cut(line, "=")
 		switch {

@@ -17,6 +17,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"piccolo.io/piccolo/topology/lean"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // MaxFileSize is the size of the largest Compose file, in bytes.
@@ -51,6 +52,7 @@ func parse(path, name string, content []byte) (*source, error) {
 	if len(content) > maxFile {
 		return nil, fmt.Errorf("%s: the file is too large (%d bytes): the limit is %d", name, len(content), maxFile)
 	}
+	content = textfile.Decode(content)
 	if err := checkEncoding(name, content); err != nil {
 		return nil, err
 	}
@@ -499,11 +501,8 @@ func (r *bytewise) line() (int, string) {
 	return strings.Count(before, "\n") + 1, strings.TrimRight(text, "\r")
 }
 
-// checkEncoding returns an error unless content is UTF-8 text or starts with a UTF-16 byte order mark.
+// checkEncoding returns an error unless content is UTF-8 text.
 func checkEncoding(name string, content []byte) error {
-	if bytes.HasPrefix(content, []byte{0xff, 0xfe}) || bytes.HasPrefix(content, []byte{0xfe, 0xff}) {
-		return nil
-	}
 	if bytes.IndexByte(content, 0) >= 0 {
 		return wrong(Finding{
 			File:    name,
@@ -521,7 +520,8 @@ func checkEncoding(name string, content []byte) error {
 	return nil
 }
 
-// inUTF16 rewrites the error for an env file in UTF-16, which PowerShell writes, as a readable message.
+// inUTF16 rewrites the error for a file in UTF-16 as a readable message. compose-go reads label files and the env
+// files of included projects itself.
 func inUTF16(complaint string) string {
 	return markUTF16.ReplaceAllString(complaint, "$1 is encoded in UTF-16; "+saveAsUTF8)
 }

@@ -82,8 +82,8 @@ func TestEnvFileInAnyEncodingIsReadOrExplained(t *testing.T) {
 		"UTF-8 with a mark": {"\ufeffPLACE=Köln", "\ufeffFOOD=Käse", ""},
 		"CR in .env":        {"PLACE=Köln\rDAY=Monday\r", "", ".env has CR line endings"},
 		"CR in env_file":    {"PLACE=Köln", "# food\rFOOD=Käse\r", "web.env has CR line endings"},
-		"UTF-16 .env":       {utf16("PLACE=Köln"), "", ".env is encoded in UTF-16; save it as UTF-8 text"},
-		"UTF-16 env_file":   {"PLACE=Köln", utf16("FOOD=Käse"), "web.env is encoded in UTF-16; save it as UTF-8 text"},
+		"UTF-16 .env":       {utf16("PLACE=Köln"), "FOOD=Käse", ""},
+		"UTF-16 env_file":   {"PLACE=Köln", utf16("FOOD=Käse"), ""},
 		"Latin-1 .env":      {"PLACE=K\xf6ln", "", "PLACE contains invalid UTF-8; save the file that sets it"},
 		"Latin-1 env_file":  {"PLACE=Köln", "FOOD=K\xe4se", "FOOD contains invalid UTF-8; save the file that sets it"},
 	} {

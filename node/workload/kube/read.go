@@ -12,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // object is one Kubernetes object. The embedded field is its root.
@@ -32,6 +33,7 @@ const unrendered = "this is an unrendered template; run `helm template NAME CHAR
 
 // read returns the objects of a YAML or JSON file.
 func read(ctx context.Context, f File) (out []*object, err error) {
+	f.Content = textfile.Decode(f.Content)
 	for decoder := yaml.NewDecoder(bytes.NewReader(f.Content)); ctx.Err() == nil; {
 		var node yaml.Node
 		var value any

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"piccolo.io/piccolo/node/host/release"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // The files beside a signing key, by what is added to its name.
@@ -151,7 +152,7 @@ func publicLine(key *minisign.PrivateKey) string { return key.Public().(minisign
 // readText reads a file that may have been through an editor or a password manager.
 func readText(path string) ([]byte, error) {
 	text, err := os.ReadFile(path)
-	return bytes.TrimSpace(bytes.TrimPrefix(text, []byte("\ufeff"))), err
+	return bytes.TrimSpace(textfile.Decode(text)), err
 }
 
 // readPrivateKey asks for the password of a key that has one.

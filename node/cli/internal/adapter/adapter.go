@@ -83,7 +83,7 @@ func TerminalOf(a *kit.Session, c *ucli.Context, conn *client.HTTP) op.Terminal 
 		Show:          func(out op.Output) { a.WriteOutput(a.Streams.Err, out) },
 		Text:          (&kit.Grid{Session: a}).Cell,
 		Password:      a.ReadPassword,
-		ReadFile:      a.ReadFile,
+		ReadFile:      a.ReadText,
 		Service: func(name string) (string, error) {
 			app, service, err := a.FindService(c.Context, conn, name)
 			return app + "/" + service, err

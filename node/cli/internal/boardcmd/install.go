@@ -185,11 +185,11 @@ func (a *Commands) provisionOptions(c *ucli.Context, addresses []string) (o prov
 		}
 	}
 	if c.IsSet("sudo-password-file") {
-		text, err := a.ReadFile(c.String("sudo-password-file"))
+		text, err := a.ReadText(c.String("sudo-password-file"))
 		if err != nil {
 			return o, err
 		}
-		line, _, _ := bytes.Cut(bytes.TrimPrefix(text, []byte("\ufeff")), []byte("\n"))
+		line, _, _ := bytes.Cut(text, []byte("\n"))
 		o.SudoPassword = strings.TrimSuffix(string(line), "\r")
 	}
 	if in, ok := a.Streams.In.(*os.File); ok && a.IsTerminal(in) {

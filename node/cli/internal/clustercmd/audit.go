@@ -140,7 +140,7 @@ func VerifyExport(file string) (auth.AuditVerdict, error) {
 	var entries []auth.AuditEntry
 	var head auth.AuditHead
 	number := 0
-	for line := range bytes.Lines(bytes.TrimPrefix(text, []byte("\ufeff"))) {
+	for line := range bytes.Lines(text) {
 		var e auth.AuditEntry
 		number++
 		if len(bytes.TrimSpace(line)) == 0 {

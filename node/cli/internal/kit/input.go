@@ -23,14 +23,15 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/settings"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // ReadPassword prompts twice without echo on a terminal. Otherwise it reads the first line of stdin.
 func (a *Session) ReadPassword() (string, error) {
 	f, ok := a.Streams.In.(*os.File)
 	if !ok || !a.IsTerminal(f) {
-		text, err := a.ReadFile("-")
-		line, _, _ := strings.Cut(strings.TrimPrefix(string(text), "\ufeff"), "\n")
+		text, err := a.ReadText("-")
+		line, _, _ := strings.Cut(string(text), "\n")
 		return strings.TrimSuffix(line, "\r"), err
 	}
 	var typed [2]string
@@ -158,7 +159,7 @@ func (a *Session) ReadToken(c *ucli.Context) (string, error) {
 	default:
 		token, _ = a.Env.Lookup("PICCOLO_TOKEN")
 	}
-	token = strings.TrimSpace(strings.TrimPrefix(token, "\ufeff"))
+	token = strings.TrimSpace(textfile.Decode(token)) // "$(cat FILE)" keeps a byte order mark
 	switch {
 	case token == "":
 		return "", api.Invalidf("%w", ErrNoToken).
@@ -188,6 +189,12 @@ var ErrNoToken = errors.New("a token is required")
 
 // maxToken is the maximum size of a token in bytes.
 const maxToken = 4096
+
+// ReadText is like ReadFile for a text that Piccolo parses. It returns the text as UTF-8.
+func (a *Session) ReadText(path string) ([]byte, error) {
+	content, err := a.ReadFile(path)
+	return textfile.Decode(content), err
+}
 
 // ReadFile reads a file, or stdin for "" and "-". It fails if the content is empty or exceeds workload.MaxFileBytes.
 func (a *Session) ReadFile(path string) ([]byte, error) {

@@ -25,6 +25,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // Setting is a global option. It is set by --name, by PICCOLO_NAME, or in the configuration file with '_' instead of
@@ -312,7 +313,7 @@ func ReadBounded(path string, limit int64) ([]byte, error) {
 	return ReadAll(f, path, limit)
 }
 
-// ReadAll reads r and fails if it has more than limit bytes.
+// ReadAll returns the text in r as UTF-8. It fails if r has more than limit bytes.
 func ReadAll(r io.Reader, name string, limit int64) ([]byte, error) {
 	text, err := io.ReadAll(io.LimitReader(r, limit+1))
 	if err != nil {
@@ -321,7 +322,7 @@ func ReadAll(r io.Reader, name string, limit int64) ([]byte, error) {
 	if int64(len(text)) > limit {
 		return nil, fmt.Errorf("%s is larger than %d bytes", name, limit)
 	}
-	return text, nil
+	return textfile.Decode(text), nil
 }
 
 // ParseFile parses "key: value" lines. Errors include the file, line and key, and may be UnknownKeys.

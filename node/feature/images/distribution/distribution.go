@@ -23,6 +23,7 @@ import (
 	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 const (
@@ -301,7 +302,7 @@ func (k *Images) MasterLogin(_ context.Context, host string) (user, password str
 }
 
 func readLogin(host string, content []byte) (user, password string, err error) {
-	user, password, ok := strings.Cut(strings.TrimSpace(string(content)), ":")
+	user, password, ok := strings.Cut(strings.TrimSpace(textfile.Decode(string(content))), ":")
 	if !ok || user == "" {
 		return "", "", fmt.Errorf("secret %s must have the form USER:PASSWORD", imageref.RegistrySecret(host))
 	}

@@ -125,7 +125,7 @@ func TestBootCommandIsInsertedFirst(t *testing.T) {
 	}{
 		"empty":            {"", 1},
 		"no last newline":  {"#cloud-config\nhostname: x", 1},
-		"from Notepad":     {bom + "#cloud-config\r\nhostname: x\r\nbootcmd:\r\n- a\r\n", 2},
+		"from Notepad":     {"\ufeff#cloud-config\r\nhostname: x\r\nbootcmd:\r\n- a\r\n", 2},
 		"indented list":    {"#cloud-config\nbootcmd: # mine\n  # first\n    - [a, b]\n    - c\nhostname: x\n", 3},
 		"ends in a text":   {"#cloud-config\n---\nfinal_message: |\n  bootcmd:\n  - no\n", 1},
 		"key twice":        {"#cloud-config\nbootcmd:\n- a\n- b\nbootcmd:\n- c\n", 2},

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	yaml "go.yaml.in/yaml/v3"
+
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // A hook is one added line or a few added parameters. Everything that the user or Raspberry Pi Imager wrote is
@@ -14,7 +16,6 @@ import (
 
 const (
 	marker = " # piccolo card"
-	bom    = "\ufeff"
 	// cmdlineWords run the script during a normal boot. By default systemd.run uses a separate boot, which would
 	// consume the first boot that units with ConditionFirstBoot depend on.
 	cmdlineWords = " systemd.run=" + boardScript + " systemd.run_success_action=none systemd.run_failure_action=none" +
@@ -67,7 +68,7 @@ func unhookCmdline(text string) string { return strings.ReplaceAll(text, cmdline
 
 // hookCmdline appends to the first line, the only one that the firmware reads.
 func hookCmdline(text string) (string, error) {
-	text = strings.TrimPrefix(text, bom)
+	text = textfile.Decode(text)
 	end := strings.IndexAny(text, "\r\n")
 	if end < 0 {
 		end = len(text)
@@ -82,7 +83,7 @@ func hookCmdline(text string) (string, error) {
 // starts after the reboot that follows the script.
 func hookFirstrun(text string) (string, error) {
 	// The kernel cannot execute a script that an editor saved with a BOM or CRLF.
-	first, rest, _ := strings.Cut(strings.ReplaceAll(strings.TrimPrefix(text, bom), "\r\n", "\n"), "\n")
+	first, rest, _ := strings.Cut(strings.ReplaceAll(textfile.Decode(text), "\r\n", "\n"), "\n")
 	isShell := func(w string) bool { return strings.HasSuffix(w, "sh") }
 	if !strings.HasPrefix(first, "#!") || !slices.ContainsFunc(strings.Fields(first), isShell) {
 		return "", errors.New("firstrun.sh is not a shell script: its first line must be #!/bin/sh or #!/bin/bash")
@@ -93,7 +94,7 @@ func hookFirstrun(text string) (string, error) {
 // hookUserData adds a bootcmd. cloud-init tries a runcmd only once, so a power cut during the first boot would lose it.
 // ok is false if the user-data cannot be extended by one line, for example because it is a script.
 func hookUserData(text string) (_ string, ok bool, _ error) {
-	text = strings.TrimPrefix(text, bom) // cloud-init ignores a file with a BOM
+	text = textfile.Decode(text) // cloud-init ignores a file with a BOM
 	if strings.TrimSpace(text) == "" {
 		text = "#cloud-config\n"
 	}

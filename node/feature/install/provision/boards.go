@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
-	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 
@@ -19,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/feature/storage"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // Board is a board as specified by the user.
@@ -141,14 +141,11 @@ func (b Board) flags() []string {
 var tabIndent = lean.Regexp(`(?m)^ *\t[ \t]*[^\s#]`)
 
 // fence matches a Markdown code fence.
-var fence = lean.Regexp("(?m)^\ufeff?[ \t]*(```|~~~).*$")
+var fence = lean.Regexp("(?m)^[ \t]*(```|~~~).*$")
 
 // unpasted removes artifacts of copying from a web page or chat: Markdown fences, no-break spaces and zero-width
 // spaces. No valid value contains them. Line numbers are preserved.
 func unpasted(text []byte) []byte {
-	if !utf8.Valid(text) { // UTF-16
-		return text
-	}
 	return fence.Compiled().ReplaceAll(bytes.Map(func(r rune) rune {
 		switch {
 		case unicode.Is(unicode.Zs, r):
@@ -162,7 +159,7 @@ func unpasted(text []byte) []byte {
 
 // ParseFile parses boards.yaml, a list of boards at the top level or under the key "boards".
 func ParseFile(name string, text []byte) ([]Board, error) {
-	boards, err := parseFile(unpasted(text))
+	boards, err := parseFile(unpasted(textfile.Decode(text)))
 	if err != nil {
 		return nil, api.Invalidf("read %s: %s", name, strings.TrimPrefix(err.Error(), "yaml: ")).
 			WithHint("write the file as a list such as: " +

@@ -18,6 +18,7 @@ import (
 
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/topology/doubling"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // This file is an MQTT 3.1.1 subscriber at QoS 0. It uses only the library's packet codec. The library's client
@@ -78,7 +79,7 @@ func (s *Signals) login(ctx context.Context, secret string) ([]byte, error) {
 	case !slices.Contains(login, ':') || len(login) > maxPacket/2:
 		return nil, fmt.Errorf("secret %s must contain USER:PASSWORD", secret)
 	}
-	return login, nil
+	return textfile.Decode(login), nil
 }
 
 // setOffline records why there is no connection, or "" if there is one. It reports whether there was one before.

@@ -30,6 +30,7 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/node/workload/tree"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 const (
@@ -284,7 +285,8 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	a, err := s.fetch(ctx, from, strings.TrimSpace(string(secret.Content)), etag)
+	credential := strings.TrimSpace(textfile.Decode(string(secret.Content)))
+	a, err := s.fetch(ctx, from, credential, etag)
 	if err != nil {
 		return nil, api.Invalidf("cannot fetch %s: %w", from.Redacted(), err).WithHint(fetchHint)
 	} else if a == nil {

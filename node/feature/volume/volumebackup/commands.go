@@ -13,9 +13,9 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/target"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // Commands returns the subcommands of `piccolo backup` for targets and volumes.
@@ -180,7 +180,7 @@ func (a Access) Config(url string, stdin io.Reader) (target.Config, error) {
 		stdin = f
 	}
 	b, err := io.ReadAll(io.LimitReader(stdin, maxConfig+1))
-	switch text := clusterbackup.DecodeText(b); {
+	switch text := textfile.Decode(string(b)); {
 	case err != nil:
 		return c, api.Invalidf("cannot read the credentials: %w", err)
 	case len(b) > maxConfig:
