@@ -69,6 +69,7 @@ var owners = []struct {
 	{"github.com/aws/", []string{"node/feature/volume/target"}},
 	{"github.com/pkg/sftp", []string{"node/feature/volume/target"}},
 	{"github.com/compose-spec/compose-go", []string{"node/workload/compose"}},
+	{"go.yaml.in/yaml/v3", nil}, // compose-go uses v4
 	{"golang.org/x/text/encoding", []string{"topology/textfile"}},
 	{"github.com/shirou/gopsutil", []string{"readiness", "node/agent", "node/host/machine"}},
 	{"github.com/chromedp/", nil}, // for tests only
@@ -516,7 +517,7 @@ var readsWording = []string{
 // readsErrors lists the further code that may search the text of an error, which comes from a library or the system.
 var readsErrors = []string{
 	"node/agent/hostpath/guard.go", "node/cluster/masterconn/links.go", "node/feature/volume/transfer/jobs_linux.go",
-	"node/network/kernel.go", "node/workload/rule/schedule.go", "store/call.go", "node/cli/internal/kit/contexts.go",
+	"node/network/kernel.go", "node/workload/rule/schedule.go", "store/call.go",
 	// This only removes the text of a sentinel from what is displayed.
 	"node/cli/internal/kit/errors.go",
 }

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"piccolo.io/piccolo/node/cli/internal/display"
 )

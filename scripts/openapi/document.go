@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	_ "embed"
 	"errors"
 	"fmt"
@@ -10,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
@@ -68,11 +67,8 @@ func document(specs []*op.Spec, src *source) ([]byte, error) {
 	}
 	compact(&body, 0)
 	g.Document.Content = append(g.Document.Content, body.Content...)
-	out := bytes.NewBufferString("# " + notice + "\n")
-	encoder := yaml.NewEncoder(out)
-	encoder.SetIndent(2)
-	err := errors.Join(g.err, encoder.Encode(&g.Document), encoder.Close())
-	return out.Bytes(), err
+	text, err := yaml.Dump(&g.Document, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1))
+	return append([]byte("# "+notice+"\n"), text...), errors.Join(g.err, err)
 }
 
 func (g *generator) operation(s *op.Spec) object {

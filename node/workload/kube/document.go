@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // doc is a mapping of the Compose file.
@@ -53,14 +53,12 @@ func (d doc) render() (string, error) {
 		if d[key] == nil {
 			continue
 		}
-		e := yaml.NewEncoder(&out)
-		e.SetIndent(2)
-		if err := e.Encode(escaped(doc{key: d[key]})); err != nil {
+		section := escaped(doc{key: d[key]})
+		text, err := yaml.Dump(section, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1))
+		if err != nil {
 			return "", err
 		}
-		if err := e.Close(); err != nil {
-			return "", err
-		}
+		out.Write(text)
 	}
 	return out.String(), nil
 }

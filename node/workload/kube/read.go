@@ -9,7 +9,7 @@ import (
 	"regexp"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/topology/textfile"

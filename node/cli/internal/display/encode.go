@@ -3,12 +3,11 @@ package display
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"unicode/utf8"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -61,13 +60,11 @@ func WriteYAML(w io.Writer, value any) error {
 		return err
 	}
 	blockStyle(&doc)
-	var out bytes.Buffer
-	e := yaml.NewEncoder(&out)
-	e.SetIndent(2)
-	if err := errors.Join(e.Encode(&doc), e.Close()); err != nil {
+	out, err := yaml.Dump(&doc, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1))
+	if err != nil {
 		return err
 	}
-	_, err = w.Write(escape(terminalControls, out.Bytes()))
+	_, err = w.Write(escape(terminalControls, out))
 	return err
 }
 

@@ -16,14 +16,13 @@ import (
 
 	"github.com/google/renameio/v2"
 	ucli "github.com/urfave/cli/v2"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cli/internal/settings"
 	"piccolo.io/piccolo/topology"
-	"piccolo.io/piccolo/topology/lean"
 )
 
 // Contexts is the content of ~/.config/piccolo/config.yaml: the clusters that the user has logged in to.
@@ -136,12 +135,10 @@ func ParseContexts(path string, text []byte) (c Contexts, err error) {
 	return c, nil
 }
 
-var yamlLine = lean.Regexp(`line \d+`)
-
 // lineOf extracts only the line number from a YAML error.
 func lineOf(err error) string {
-	if m := yamlLine.Compiled().FindString(err.Error()); m != "" {
-		return " (" + m + ")"
+	if e, ok := errors.AsType[*yaml.LoadError](err); ok && e.Mark.Line > 0 {
+		return fmt.Sprintf(" (line %d)", e.Mark.Line)
 	}
 	return ""
 }

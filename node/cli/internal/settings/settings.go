@@ -17,7 +17,7 @@ import (
 
 	"github.com/google/renameio/v2"
 	ucli "github.com/urfave/cli/v2"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/api"
