@@ -2,6 +2,7 @@ package workload
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -236,11 +237,11 @@ func (s ContainerSpec) validateHooks(f findings) {
 	hooks := s.Hooks()
 	for _, key := range slices.Sorted(maps.Keys(hooks)) {
 		if len(hooks[key]) > MaxHooks {
-			f.add("%s: has %d hooks: the limit is %d", key, len(hooks[key]), MaxHooks)
+			f.at(key).add("has %d hooks: the limit is %d", len(hooks[key]), MaxHooks)
 			continue
 		}
 		for n, h := range hooks[key] {
-			f := f.at("%s: hook %d", key, n+1)
+			f := f.at(key).at(fmt.Sprint("hook ", n+1))
 			own := h.spec(s.Image)
 			if key == "pre_start" {
 				own = s.Declared(n + 1)
@@ -266,7 +267,7 @@ func (s ContainerSpec) validateHooks(f findings) {
 	missing := func(step int) bool { return step < 0 || step > len(s.PreStart) }
 	if slices.ContainsFunc(s.Mounts, func(m Mount) bool { return missing(m.Step) }) ||
 		slices.ContainsFunc(slices.Concat(s.Secrets, s.Configs), func(u SecretUse) bool { return missing(u.Step) }) {
-		f.add("pre_start: a mount, secret or config refers to a hook that does not exist")
+		f.at("pre_start").add("a mount, secret or config refers to a hook that does not exist")
 	}
 }
 

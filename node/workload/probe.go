@@ -51,7 +51,7 @@ func (s ContainerSpec) probes(f findings) {
 		if probe == nil {
 			continue
 		}
-		f := f.at("%s", name)
+		f := f.at(name)
 		h := *probe
 		if len(h.Test) < 2 || h.Dials() && len(h.Test) > 2 {
 			f.add("must have exactly one of http, https, tcp and command")

@@ -150,8 +150,8 @@ func (u SecretUse) validateArchive(f findings, field string) {
 	switch {
 	case !u.FromProject():
 	case field != "secrets", u.Env != "", u.Fills != "" && (u.Directory || u.Target != ""):
-		f.add("%s: %.70s: project files must be a secret that is either mounted or fills a path", field, u.Name)
+		f.at(field).add("%.70s: project files must be a secret that is either mounted or fills a path", u.Name)
 	case u.Fills != "" && !ValidOwnName(u.Fills):
-		f.add("%s: %.70s: invalid name %.80q for the path that it fills", field, u.Name, u.Fills)
+		f.at(field).add("%.70s: invalid name %.80q for the path that it fills", u.Name, u.Fills)
 	}
 }

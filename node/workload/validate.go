@@ -3,7 +3,6 @@ package workload
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"maps"
 	"math"
 	"net"
@@ -30,42 +29,19 @@ const (
 	maxDuration = 365 * 24 * time.Hour
 )
 
-// findings collects validation errors, each prefixed with its location.
-type findings struct {
-	where string
-	all   *[]error
-}
-
-func (f findings) at(format string, args ...any) findings {
-	return findings{where: f.where + fmt.Sprintf(format, args...) + ": ", all: f.all}
-}
-
-func (f findings) add(format string, args ...any) {
-	*f.all = append(*f.all, errors.New(f.where+fmt.Sprintf(format, args...)))
-}
-
-// check adds err unless it is nil.
-func (f findings) check(err error) {
-	if err != nil {
-		f.add("%v", err)
-	}
-}
-
 // Validate checks an app received from a client. A valid app can be scheduled and run. The error lists all problems at
-// once.
+// once, each as a *ValidationError.
 //
 // It does not check rules and signals: see rule.Check.
-//
-// Package compose parses the messages, which have the form "KIND NAME: FIELD: problem".
 func (a App) Validate() error {
 	var all []error
-	f := findings{all: &all}
-	f.at("app").check(topology.ValidateName(a.Name))
+	f := findings{kind: PartApp, all: &all}
+	f.check(topology.ValidateName(a.Name))
 	if len(a.Services) == 0 || len(a.Services) > MaxServices {
-		f.add("app: has %d services: must have between 1 and %d", len(a.Services), MaxServices)
+		f.add("has %d services: must have between 1 and %d", len(a.Services), MaxServices)
 	}
 	if b, err := json.Marshal(a); err != nil || len(b) > MaxAppSize {
-		f.add("app: too large (%d bytes): the limit is %d", len(b), MaxAppSize)
+		f.add("too large (%d bytes): the limit is %d", len(b), MaxAppSize)
 	}
 	if len(all) > 0 {
 		return errors.Join(all...)
@@ -73,24 +49,24 @@ func (a App) Validate() error {
 	seen := map[string]bool{}
 	for i, s := range a.Services {
 		if seen[s.Name] {
-			f.add("service %s: is defined twice", s.Name)
+			f.of(PartService, s.Name).check(ErrDefinedTwice)
 		}
 		if i > 0 && s.Name < a.Services[i-1].Name {
-			f.add("service %s: services must be sorted by name", s.Name)
+			f.of(PartService, s.Name).add("services must be sorted by name")
 		}
 		seen[s.Name] = true
-		a.service(f.at("service %.70s", s.Name), s)
+		a.service(f.of(PartService, s.Name), s)
 	}
 	a.cycles(f)
 	a.hosts(f)
 	for _, p := range a.ProtectionProblems() {
-		f.add("data %.200s: %s: %s", p.Source, p.Key, p.Message)
+		f.of(PartData, p.Source).at(p.Key).add("%s", p.Message)
 	}
 	for _, name := range slices.Sorted(maps.Keys(a.Volumes)) {
-		a.Volumes[name].validate(f.at("volume %.70s", name), name)
+		a.Volumes[name].validate(f.of(PartVolume, name), name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(a.Networks)) {
-		a.Networks[name].validate(f.at("network %.70s", name), name)
+		a.Networks[name].validate(f.of(PartNetwork, name), name)
 	}
 	lean.SortFunc(all, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
 	return errors.Join(all...)
@@ -100,20 +76,20 @@ func (a App) service(f findings, s Service) {
 	f.check(topology.ValidateName(s.Name))
 	switch {
 	case s.Mode == ModeGlobal && s.Replicas != 0:
-		f.add("replicas: cannot be set for a global service")
+		f.at("replicas").add("cannot be set for a global service")
 	case s.Mode != ModeGlobal && s.Mode != ModeReplicated:
-		f.add("mode: invalid value %.32q: must be replicated or global", s.Mode)
+		f.at("mode").add("invalid value %.32q: must be replicated or global", s.Mode)
 	case s.Replicas < 0 || s.Replicas > MaxReplicas:
-		f.add("replicas: invalid value %d: must be between 0 and %d", s.Replicas, MaxReplicas)
+		f.at("replicas").add("invalid value %d: must be between 0 and %d", s.Replicas, MaxReplicas)
 	}
 	s.Placement.validate(f.at("placement"))
 	if s.Placement.DevicesAlone && len(s.Spec.Devices) == 0 {
-		f.add("placement: exclusive device access requires at least one device")
+		f.at("placement").add("exclusive device access requires at least one device")
 	}
 	s.Update.validate(f.at("update"), FailureRollback, FailurePause, FailureContinue)
 	s.Rollback.validate(f.at("rollback"), FailurePause, FailureContinue)
 	if s.Exclusive && (s.Update.Order == OrderStartFirst || s.Rollback.Order == OrderStartFirst) {
-		f.add("update: an exclusive service cannot use start-first, which runs two instances at once")
+		f.at("update").add("an exclusive service cannot use start-first, which runs two instances at once")
 	}
 	duration(f, "move_after", s.MoveAfter)
 	s.Web.validate(f.at("host"))
@@ -122,26 +98,26 @@ func (a App) service(f findings, s Service) {
 		f.at("metrics").check(s.Metrics.Validate())
 	}
 	if s.Priority != PriorityNormal && s.Priority.Rank() == 0 {
-		f.add("priority: invalid value %.32q: must be low, normal or high", s.Priority)
+		f.at("priority").add("invalid value %.32q: must be low, normal or high", s.Priority)
 	}
 	for _, name := range s.Placement.Beside {
 		if a.Service(name) == nil {
-			f.add("placement: undefined service %.70q", name)
+			f.at("placement").add("%w service %.70q", ErrUndefined, name)
 		}
 	}
 	waits := map[string]bool{}
 	for _, d := range s.DependsOn {
 		switch {
 		case d.Service == s.Name:
-			f.add("depends_on: a service cannot depend on itself")
+			f.at("depends_on").add("a service cannot depend on itself")
 		case waits[d.Service]:
-			f.add("depends_on: %s is listed twice", d.Service)
+			f.at("depends_on").add("%s is listed twice", d.Service)
 		case a.Service(d.Service) == nil:
-			f.add("depends_on: undefined service %.70q", d.Service)
+			f.at("depends_on").add("%w service %.70q", ErrUndefined, d.Service)
 		}
 		waits[d.Service] = true
 		if d.Condition != ConditionStarted && d.Condition != ConditionHealthy && d.Condition != ConditionCompleted {
-			f.add("depends_on: %s: unknown condition %.40q", d.Service, d.Condition)
+			f.at("depends_on").add("%s: unknown condition %.40q", d.Service, d.Condition)
 		}
 	}
 	s.Spec.validate(f)
@@ -153,12 +129,12 @@ func (a App) service(f findings, s Service) {
 func (a App) references(f findings, s ContainerSpec) {
 	for _, m := range s.Mounts {
 		if _, ok := a.Volumes[m.Source]; m.Type == MountVolume && m.Source != "" && !ok {
-			f.add("mounts: undefined volume %.70q", m.Source)
+			f.at("mounts").add("%w volume %.70q", ErrUndefined, m.Source)
 		}
 	}
 	for _, n := range s.Networks {
 		if _, ok := a.Networks[n.Name]; !ok {
-			f.add("networks: undefined network %.70q", n.Name)
+			f.at("networks").add("%w network %.70q", ErrUndefined, n.Name)
 		}
 	}
 }
@@ -172,11 +148,11 @@ func (a App) sharedNetwork(f findings, s Service) {
 	lender := a.Service(name)
 	switch {
 	case lender == nil || name == s.Name:
-		f.add("network_mode: undefined service %.70q: must be another service in the app", name)
+		f.at("network_mode").add("%w service %.70q: must be another service in the app", ErrUndefined, name)
 	case lender.Spec.NetworkMode != "":
-		f.add("network_mode: %s has no network of its own to share", name)
+		f.at("network_mode").add("%s has no network of its own to share", name)
 	case s.Mode != lender.Mode || s.Mode == ModeReplicated && (s.Replicas > 1 || lender.Replicas > 1):
-		f.add("network_mode: this service and %s must both have at most one replica, or both be global", name)
+		f.at("network_mode").add("this service and %s must both have at most one replica, or both be global", name)
 	}
 }
 
@@ -196,7 +172,7 @@ func (a App) cycles(f findings) {
 	visit = func(name string) {
 		if i := slices.Index(chain, name); i >= 0 {
 			cycle := append(slices.Clone(chain[i:]), name)
-			f.add("service %s: depends_on: dependency cycle detected: %s", name, strings.Join(cycle, " → "))
+			f.of(PartService, name).at("depends_on").add("dependency cycle detected: %s", strings.Join(cycle, " → "))
 			return
 		}
 		if done[name] {
@@ -223,11 +199,11 @@ func (p Placement) validate(f findings) {
 		case isLabel:
 			f.at("constraints").check(topology.ValidateLabel(label, ""))
 		case c.Key == "node.role" && !topology.Role(c.Value).Valid():
-			f.add("constraints: invalid role %.32q: must be master or sub", c.Value)
+			f.at("constraints").add("invalid role %.32q: must be master or sub", c.Value)
 		case !slices.Contains([]string{
 			"node.id", "node.hostname", "node.role", "node.platform.os", "node.platform.arch", SiteConstraint,
 		}, c.Key):
-			f.add("constraints: unknown node attribute %.70q", c.Key)
+			f.at("constraints").add("unknown node attribute %.70q", c.Key)
 		}
 	}
 	entries(f, "spread", len(p.Spread))
@@ -245,13 +221,13 @@ func (u Update) validate(f findings, actions ...FailureAction) {
 	duration(f, "delay", u.Delay)
 	duration(f, "monitor", u.Monitor)
 	if !(u.MaxFailureRatio >= 0 && u.MaxFailureRatio <= 1) {
-		f.add("max_failure_ratio: invalid value %g: must be between 0 and 1", u.MaxFailureRatio)
+		f.at("max_failure_ratio").add("invalid value %g: must be between 0 and 1", u.MaxFailureRatio)
 	}
 	if !slices.Contains(actions, u.FailureAction) {
-		f.add("failure_action: invalid value %.32q: must be one of %v", u.FailureAction, actions)
+		f.at("failure_action").add("invalid value %.32q: must be one of %v", u.FailureAction, actions)
 	}
 	if u.Order != OrderAuto && u.Order != OrderStartFirst && u.Order != OrderStopFirst {
-		f.add("order: invalid value %.32q: must be start-first or stop-first", u.Order)
+		f.at("order").add("invalid value %.32q: must be start-first or stop-first", u.Order)
 	}
 }
 
@@ -270,13 +246,13 @@ func (n Network) validate(f findings, key string) {
 	entries(f, "subnets", len(n.Subnets))
 	for _, s := range n.Subnets {
 		if _, err := netip.ParsePrefix(s); err != nil {
-			f.add("subnets: invalid subnet %.50q: use CIDR notation, such as 10.1.0.0/24", s)
+			f.at("subnets").add("invalid subnet %.50q: use CIDR notation, such as 10.1.0.0/24", s)
 		}
 	}
 	entries(f, "gateways", len(n.Gateways))
 	for _, g := range n.Gateways {
 		if !slices.ContainsFunc(n.Subnets, func(s string) bool { return Within(g, s) }) {
-			f.add("gateways: %.50q is not an address in any of the subnets", g)
+			f.at("gateways").add("%.50q is not an address in any of the subnets", g)
 		}
 	}
 }
@@ -295,35 +271,35 @@ func resource(f findings, key, name string) {
 		f.add("invalid name %.70q: "+rule, key, maxResource)
 	}
 	if name != "" && !resourceName(name) {
-		f.add("name: invalid value %.70q: "+rule, name, maxResource)
+		f.at("name").add("invalid value %.70q: "+rule, name, maxResource)
 	}
 }
 
 func number(f findings, field string, n, least, most int) {
 	if n < least || n > most {
-		f.add("%s: invalid value %d: must be between %d and %d", field, n, least, most)
+		f.at(field).add("invalid value %d: must be between %d and %d", n, least, most)
 	}
 }
 
 func duration(f findings, field string, d topology.Duration) {
 	if d < 0 || time.Duration(d) > maxDuration {
-		f.add("%s: invalid duration %v: must be between 0 and %v", field, time.Duration(d), maxDuration)
+		f.at(field).add("invalid duration %v: must be between 0 and %v", time.Duration(d), maxDuration)
 	}
 }
 
 func entries(f findings, field string, n int) {
 	if n > maxEntries {
-		f.add("%s: too many entries (%d): the limit is %d", field, n, maxEntries)
+		f.at(field).add("too many entries (%d): the limit is %d", n, maxEntries)
 	}
 }
 
 // text limits the length of a string and rejects NUL bytes, which system calls do not accept.
 func text(f findings, field, s string) {
 	if len(s) > maxText {
-		f.add("%s: too long (%d bytes): the limit is %d", field, len(s), maxText)
+		f.at(field).add("too long (%d bytes): the limit is %d", len(s), maxText)
 	}
 	if strings.ContainsRune(s, 0) {
-		f.add("%s: must not contain a NUL byte", field)
+		f.at(field).add("must not contain a NUL byte")
 	}
 }
 
@@ -331,7 +307,7 @@ func pairs(f findings, field string, m map[string]string) {
 	entries(f, field, len(m))
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if k == "" {
-			f.add("%s: names must not be empty", field)
+			f.at(field).add("names must not be empty")
 		}
 		text(f, field, k)
 		text(f, field, m[k])
@@ -342,7 +318,7 @@ func list(f findings, field string, all []string) {
 	entries(f, field, len(all))
 	for _, s := range all {
 		if s == "" {
-			f.add("%s: entries must not be empty", field)
+			f.at(field).add("entries must not be empty")
 		}
 		text(f, field, s)
 	}
@@ -388,16 +364,16 @@ func (s ContainerSpec) validate(f findings) {
 	s.Limits.validate(f.at("limits"))
 	s.Reservations.validate(f.at("reservations"))
 	if s.Limits.CPU > 0 && s.Reservations.CPU > s.Limits.CPU {
-		f.add("reservations: the CPU reservation (%g) exceeds the limit (%g)", s.Reservations.CPU, s.Limits.CPU)
+		f.at("reservations").add("the CPU reservation (%g) exceeds the limit (%g)", s.Reservations.CPU, s.Limits.CPU)
 	}
 	if s.Limits.Memory > 0 && s.Reservations.Memory > s.Limits.Memory {
-		f.add("reservations: the memory reservation (%d bytes) exceeds the limit (%d bytes)",
+		f.at("reservations").add("the memory reservation (%d bytes) exceeds the limit (%d bytes)",
 			s.Reservations.Memory, s.Limits.Memory)
 	}
 	duration(f, "stop_grace", s.StopGrace)
 	duration(f, "stop_after", s.StopAfter)
 	if s.StopSignal != "" && !signalPattern.MatchString(s.StopSignal) {
-		f.add("stop_signal: invalid signal %.32q", s.StopSignal)
+		f.at("stop_signal").add("invalid signal %.32q", s.StopSignal)
 	}
 	number(f, "turn", s.Turn, 0, maxNumber)
 }
@@ -405,13 +381,13 @@ func (s ContainerSpec) validate(f findings) {
 // process validates the image and the process settings.
 func (s ContainerSpec) process(f findings) {
 	if s.Image == "" || len(s.Image) > 512 || strings.ContainsAny(s.Image, " \t\n\x00") {
-		f.add("image: invalid image name %.80q", s.Image)
+		f.at("image").add("invalid image name %.80q", s.Image)
 	}
 	if !slices.Contains([]PullPolicy{"", PullMissing, PullAlways, PullNever}, s.PullPolicy) {
-		f.add("pull_policy: invalid value %.32q: must be always, missing or never", s.PullPolicy)
+		f.at("pull_policy").add("invalid value %.32q: must be always, missing or never", s.PullPolicy)
 	}
 	if s.Platform != "" && !platformPattern.MatchString(s.Platform) {
-		f.add("platform: invalid value %.64q: must be OS/ARCHITECTURE[/VARIANT]", s.Platform)
+		f.at("platform").add("invalid value %.64q: must be OS/ARCHITECTURE[/VARIANT]", s.Platform)
 	}
 	for field, all := range map[string][]string{"command": s.Command, "entrypoint": s.Entrypoint} {
 		entries(f, field, len(all))
@@ -422,25 +398,25 @@ func (s ContainerSpec) process(f findings) {
 	pairs(f, "environment", s.Env)
 	for _, k := range slices.Sorted(maps.Keys(s.Env)) {
 		if strings.Contains(k, "=") {
-			f.add("environment: invalid name %.70q: must not contain '='", k)
+			f.at("environment").add("invalid name %.70q: must not contain '='", k)
 		}
 	}
 	pairs(f, "labels", s.Labels)
 	for _, k := range slices.Sorted(maps.Keys(s.Labels)) {
 		if strings.HasPrefix(k, "io.piccolo.") {
-			f.add("labels: %.70q is reserved for piccolo", k)
+			f.at("labels").add("%.70q is reserved for piccolo", k)
 		}
 	}
 	pairs(f, "annotations", s.Annotations)
 	for field, value := range map[string]string{"hostname": s.sampleHostname(), "domainname": s.Domainname} {
 		if value != "" && (len(value) > topology.MaxNameLength || !hostPattern.MatchString(value)) {
-			f.add("%s: invalid hostname %.70q", field, value)
+			f.at(field).add("invalid hostname %.70q", value)
 		}
 	}
 	text(f, "user", s.User)
 	list(f, "group_add", s.GroupAdd)
 	if s.WorkingDir != "" && !strings.HasPrefix(s.WorkingDir, "/") {
-		f.add("working_dir: %.80q is not an absolute path", s.WorkingDir)
+		f.at("working_dir").add("%.80q is not an absolute path", s.WorkingDir)
 	}
 	text(f, "working_dir", s.WorkingDir)
 }
@@ -451,41 +427,41 @@ func (s ContainerSpec) network(f findings) {
 	taken := map[PublishedPort]bool{}
 	for _, p := range s.Ports {
 		if p.HostPort < 0 || p.HostPort > 65535 || p.ContainerPort < 1 || p.ContainerPort > 65535 {
-			f.add("ports: invalid mapping %d:%d: ports must be between 1 and 65535", p.HostPort, p.ContainerPort)
+			f.at("ports").add("invalid mapping %d:%d: ports must be between 1 and 65535", p.HostPort, p.ContainerPort)
 		}
 		if p.Protocol != "tcp" && p.Protocol != "udp" && p.Protocol != "sctp" {
-			f.add("ports: invalid protocol %.32q: must be tcp, udp or sctp", p.Protocol)
+			f.at("ports").add("invalid protocol %.32q: must be tcp, udp or sctp", p.Protocol)
 		}
 		if p.HostIP != "" && net.ParseIP(p.HostIP) == nil {
-			f.add("ports: invalid IP address %.50q", p.HostIP)
+			f.at("ports").add("invalid IP address %.50q", p.HostIP)
 		}
 		key := PublishedPort{HostIP: p.HostIP, HostPort: p.HostPort, Protocol: p.Protocol}
 		if p.HostPort != 0 && taken[key] {
-			f.add("ports: %d/%s is published twice", p.HostPort, p.Protocol)
+			f.at("ports").add("%d/%s is published twice", p.HostPort, p.Protocol)
 		}
 		taken[key] = true
 	}
 	entries(f, "expose", len(s.Expose))
 	for _, e := range s.Expose {
 		if !exposed(e) {
-			f.add("expose: invalid value %.32q: must be PORT[-PORT][/PROTOCOL]", e)
+			f.at("expose").add("invalid value %.32q: must be PORT[-PORT][/PROTOCOL]", e)
 		}
 	}
 	if s.NetworkMode != "" && s.NetworkMode != "host" && s.NetworkMode != "none" && s.SharesNetwork() == "" {
-		f.add("network_mode: invalid value %.80q: must be host, none or service:NAME", s.NetworkMode)
+		f.at("network_mode").add("invalid value %.80q: must be host, none or service:NAME", s.NetworkMode)
 	}
 	networkSettings := len(s.Ports) + len(s.ExtraHosts) + len(s.DNS) + len(s.DNSSearch) + len(s.DNSOptions)
 	if shared := s.SharesNetwork(); shared != "" && networkSettings > 0 {
-		f.add("network_mode: ports, extra_hosts and dns must be set on %.70s, which owns the network", shared)
+		f.at("network_mode").add("ports, extra_hosts and dns must be set on %.70s, which owns the network", shared)
 	}
 	if s.NetworkMode != "" && len(s.Networks) > 0 {
-		f.add("networks: cannot be combined with network_mode %s", s.NetworkMode)
+		f.at("networks").add("cannot be combined with network_mode %s", s.NetworkMode)
 	}
 	entries(f, "networks", len(s.Networks))
 	joined := map[string]bool{}
 	for _, n := range s.Networks {
 		if joined[n.Name] {
-			f.add("networks: %.70q is listed twice", n.Name)
+			f.at("networks").add("%.70q is listed twice", n.Name)
 		}
 		joined[n.Name] = true
 		n.validate(f.at("networks"))
@@ -494,13 +470,13 @@ func (s ContainerSpec) network(f findings) {
 	for _, line := range s.ExtraHosts {
 		name, address, _ := strings.Cut(line, ":")
 		if name == "" || address != "host-gateway" && net.ParseIP(address) == nil {
-			f.add("extra_hosts: invalid value %.80q: must be NAME:ADDRESS", line)
+			f.at("extra_hosts").add("invalid value %.80q: must be NAME:ADDRESS", line)
 		}
 	}
 	list(f, "dns", s.DNS)
 	for _, a := range s.DNS {
 		if net.ParseIP(a) == nil {
-			f.add("dns: invalid IP address %.50q", a)
+			f.at("dns").add("invalid IP address %.50q", a)
 		}
 	}
 	f.at("egress").check(s.validEgress())
@@ -542,9 +518,9 @@ func (s ContainerSpec) files(f findings) {
 	taken := map[string]bool{}
 	target := func(field, t string) {
 		if !absolute(t) || t == "/" {
-			f.add("%s: target %.80q is not an absolute path", field, t)
+			f.at(field).add("target %.80q is not an absolute path", t)
 		} else if taken[t] {
-			f.add("%s: %.80q is mounted twice", field, t)
+			f.at(field).add("%.80q is mounted twice", t)
 		}
 		taken[t] = true
 	}
@@ -556,17 +532,18 @@ func (s ContainerSpec) files(f findings) {
 	entries(f, "devices", len(s.Devices))
 	for _, d := range s.Devices {
 		if !absolute(d.Source) || !strings.HasPrefix(d.Source, "/dev/") || !absolute(d.Target) {
-			f.add("devices: invalid mapping %.80q:%.80q: the source must be under /dev and the target must be absolute",
+			f.at("devices").add(
+				"invalid mapping %.80q:%.80q: the source must be under /dev and the target must be absolute",
 				d.Source, d.Target)
 		}
 		if d.Permissions == "" || strings.Trim(d.Permissions, "rwm") != "" || len(d.Permissions) > 3 {
-			f.add("devices: invalid permissions %.32q: must be a combination of r, w and m", d.Permissions)
+			f.at("devices").add("invalid permissions %.32q: must be a combination of r, w and m", d.Permissions)
 		}
 	}
 	entries(f, "devices", len(s.CDI))
 	for _, name := range s.CDI {
 		if !cdiPattern.MatchString(name) {
-			f.add("devices: invalid CDI name %.80q: must be VENDOR/CLASS=NAME, such as nvidia.com/gpu=all", name)
+			f.at("devices").add("invalid CDI name %.80q: must be VENDOR/CLASS=NAME, such as nvidia.com/gpu=all", name)
 		}
 	}
 	for field, all := range map[string][]SecretUse{"secrets": s.Secrets, "configs": s.Configs} {
@@ -576,16 +553,16 @@ func (s ContainerSpec) files(f findings) {
 			if use.Mounted() {
 				target(field, use.Target)
 			} else if field == "configs" {
-				f.add("configs: %.70s: only a secret can be a variable", use.Name)
+				f.at("configs").add("%.70s: only a secret can be a variable", use.Name)
 			}
 			if !resourceName(use.Name) {
-				f.add("%s: invalid name %.70q: must be 1 to %d letters, digits, '.', '_' or '-', "+
-					"starting with a letter or digit", field, use.Name, maxResource)
+				f.at(field).add("invalid name %.70q: must be 1 to %d letters, digits, '.', '_' or '-', "+
+					"starting with a letter or digit", use.Name, maxResource)
 			}
 			validUID := use.UID >= 0 && use.UID <= maxNumber
 			validGID := use.GID >= 0 && use.GID <= maxNumber
 			if !validUID || !validGID || use.Mode > 0o7777 {
-				f.add("%s: %.70s: uid, gid or mode is out of range", field, use.Name)
+				f.at(field).add("%.70s: uid, gid or mode is out of range", use.Name)
 			}
 			text(f, field, use.Version)
 		}
@@ -636,14 +613,14 @@ func (s ContainerSpec) kernel(f findings) {
 		entries(f, field, len(all))
 		for _, c := range all {
 			if !capPattern.MatchString(c) {
-				f.add("%s: invalid capability %.64q", field, c)
+				f.at(field).add("invalid capability %.64q", c)
 			}
 		}
 	}
 	list(f, "security_opt", s.SecurityOpt)
 	for field, mode := range map[string]string{"pid_mode": s.PIDMode, "ipc_mode": s.IPCMode} {
 		if mode != "" && mode != "host" {
-			f.add("%s: invalid value %.32q: only host is supported", field, mode)
+			f.at(field).add("invalid value %.32q: only host is supported", mode)
 		}
 	}
 	pairs(f, "sysctls", s.Sysctls)
@@ -653,11 +630,11 @@ func (s ContainerSpec) kernel(f findings) {
 		const unlimited = -1
 		softAboveHard := u.Hard != unlimited && (u.Soft == unlimited || u.Soft > u.Hard)
 		if name == "" || u.Soft < unlimited || u.Hard < unlimited || softAboveHard {
-			f.add("ulimits: %.32s: invalid limits (soft %d, hard %d)", name, u.Soft, u.Hard)
+			f.at("ulimits").add("%.32s: invalid limits (soft %d, hard %d)", name, u.Soft, u.Hard)
 		}
 	}
 	if s.ShmSize < 0 {
-		f.add("shm_size: must not be negative")
+		f.at("shm_size").add("must not be negative")
 	}
 	number(f, "oom_score_adj", s.OOMScoreAdj, -1000, 1000)
 	if _, err := strconv.ParseUint(s.Umask, 8, 9); s.Umask != "" && (err != nil || len(s.Umask) != 4) {
@@ -667,13 +644,13 @@ func (s ContainerSpec) kernel(f findings) {
 
 func (a Amount) validate(f findings) {
 	if !(a.CPU >= 0 && a.CPU <= 4096) {
-		f.add("cpu: invalid value %g: must be between 0 and 4096", a.CPU)
+		f.at("cpu").add("invalid value %g: must be between 0 and 4096", a.CPU)
 	}
 	if a.Memory < 0 {
-		f.add("memory: must not be negative")
+		f.at("memory").add("must not be negative")
 	}
 	if a.PIDs < -1 {
-		f.add("pids: invalid value %d: must be a number of processes, or -1 for no limit", a.PIDs)
+		f.at("pids").add("invalid value %d: must be a number of processes, or -1 for no limit", a.PIDs)
 	}
 }
 
@@ -687,7 +664,7 @@ func (h HealthCheck) validate(f findings) {
 	case h.Test[0] == "NONE" && len(h.Test) == 1:
 	case (h.Test[0] == "CMD" || h.Test[0] == "CMD-SHELL") && len(h.Test) > 1:
 	default:
-		f.add("test: must be CMD or CMD-SHELL followed by a command, or NONE")
+		f.at("test").add("must be CMD or CMD-SHELL followed by a command, or NONE")
 	}
 	duration(f, "interval", h.Interval)
 	duration(f, "timeout", h.Timeout)

@@ -214,9 +214,9 @@ func (a App) hosts(f findings) {
 		}
 		route := s.Web.Host + s.Web.Path
 		if other := services[route]; other != "" {
-			f.add("service %s: host %.70s is already used by service %s", s.Name, route, other)
+			f.of(PartService, s.Name).add("host %.70s is already used by service %s", route, other)
 		} else if secret, shared := secrets[s.Web.Host]; shared && secret != s.Web.Secret {
-			f.add("service %s: all services of host %.70s must name the same certificate", s.Name, s.Web.Host)
+			f.of(PartService, s.Name).add("all services of host %.70s must name the same certificate", s.Web.Host)
 		}
 		services[route] = s.Name
 		secrets[s.Web.Host] = s.Web.Secret

@@ -43,14 +43,25 @@ func New(c alerting.Channel, secrets alerting.Secrets) (*Sender, error) {
 	return s, nil
 }
 
-// Send makes one delivery attempt and returns the server's response.
-func (s *Sender) Send(ctx context.Context, m alerting.Message) (string, error) {
+// Receipt is the result of a delivery.
+type Receipt struct {
+	// Answer is the server's response.
+	Answer string
+	// Partial means that an email reached only some recipients.
+	Partial bool
+}
+
+// Send makes one delivery attempt.
+func (s *Sender) Send(ctx context.Context, m alerting.Message) (r Receipt, err error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	if s.Type == alerting.Email {
-		return s.redact(s.mail(ctx, m))
+		r, err = s.mail(ctx, m)
+	} else {
+		r.Answer, err = s.exchange(ctx, s.request(m))
 	}
-	return s.redact(s.exchange(ctx, s.request(m)))
+	r.Answer, err = s.redact(r.Answer, err)
+	return r, err
 }
 
 // Call sends a heartbeat as a GET request to the channel's URL.

@@ -38,7 +38,7 @@ func hostile() alerting.Message {
 	return alerting.Config{}.Compose("home", []alerting.Notice{{Alert: alert, Due: now}}, now)
 }
 
-func send(t *testing.T, c alerting.Channel, secret, ca string) (string, error) {
+func send(t *testing.T, c alerting.Channel, secret, ca string) (Receipt, error) {
 	t.Helper()
 	if secret != "" {
 		c.Secret = "s"
@@ -67,8 +67,8 @@ func TestEachServiceGetsItsRequestFormat(t *testing.T) {
 		{alerting.Channel{Type: "matrix", URL: url + "/", To: []string{"!r:h"}}, "syt", []string{"PUT /_matrix/client/v3/rooms/%21r:h/send/m.room.message/" + hostile().ID + " Bearer syt {", `"m.mentions":{}`}},
 		{alerting.Channel{Type: "gotify", URL: url}, "app", []string{"POST /message app {", `"priority":8`}},
 	} {
-		if answer, err := send(t, x.c, x.secret, ""); err != nil || answer != "200 OK: thanks" {
-			t.Fatalf("%s: send = %q, %v, want 200 OK: thanks", x.c.Type, answer, err)
+		if answer, err := send(t, x.c, x.secret, ""); err != nil || answer.Answer != "200 OK: thanks" {
+			t.Fatalf("%s: send = %+v, %v, want 200 OK: thanks", x.c.Type, answer, err)
 		}
 		for _, want := range x.want {
 			if got := in.All()[i]; !strings.Contains(got, want) {
@@ -114,8 +114,8 @@ func TestMailIsSentWithoutExposingThePassword(t *testing.T) {
 		if _, err := send(t, c, "hunter3", ca); err == nil || !strings.Contains(err.Error(), "the password [secret] is wrong") {
 			t.Errorf("%s with a wrong password: %v", url, err)
 		}
-		if answer, err := send(t, c, "hunter2", ca); err != nil || !strings.Contains(answer, "OK") {
-			t.Fatalf("%s: send = %q, %v, want OK", url, answer, err)
+		if answer, err := send(t, c, "hunter2", ca); err != nil || !strings.Contains(answer.Answer, "OK") || answer.Partial {
+			t.Fatalf("%s: send = %+v, %v, want OK", url, answer, err)
 		}
 		m, err := mail.ReadMessage(strings.NewReader(in.All()[0]))
 		if err != nil {
@@ -136,8 +136,8 @@ func TestMailIsSentWithoutExposingThePassword(t *testing.T) {
 		t.Errorf("a relay without a password: %v", err)
 	}
 	c.To = []string{"gone@example.org", "anna@example.org"}
-	if answer, err := send(t, c, "", ca); err != nil || len(open.All()) != 2 || !strings.HasPrefix(answer, Partly+"<gone@example.org> (550 ") {
-		t.Errorf("one of two recipients is refused: %q, %v", answer, err)
+	if answer, err := send(t, c, "", ca); err != nil || len(open.All()) != 2 || !answer.Partial || !strings.HasPrefix(answer.Answer, "not delivered to <gone@example.org> (550 ") {
+		t.Errorf("one of two recipients is refused: %+v, %v", answer, err)
 	}
 	c.To = c.To[:1]
 	if _, err := send(t, c, "", ca); err == nil || !strings.Contains(err.Error(), "no such user") {

@@ -17,14 +17,14 @@ import (
 )
 
 // mail sends m as a plain-text email. It never sends a password without TLS.
-func (s *Sender) mail(ctx context.Context, m alerting.Message) (string, error) {
+func (s *Sender) mail(ctx context.Context, m alerting.Message) (Receipt, error) {
 	u, err := url.Parse(s.URL)
 	if err != nil {
-		return "", err
+		return Receipt{}, err
 	}
 	port, err := strconv.Atoi(cmp.Or(u.Port(), map[string]string{"smtp": "587", "smtps": "465"}[u.Scheme]))
 	if err != nil {
-		return "", err
+		return Receipt{}, err
 	}
 	config := s.tls.Clone()
 	config.ServerName = u.Hostname()
@@ -44,11 +44,11 @@ func (s *Sender) mail(ctx context.Context, m alerting.Message) (string, error) {
 	}
 	client, err := mail.NewClient(u.Hostname(), options...)
 	if err != nil {
-		return "", err
+		return Receipt{}, err
 	}
 	msg := mail.NewMsg(mail.WithNoDefaultUserAgent())
 	if err := errors.Join(msg.From(s.From), msg.To(s.To...)); err != nil {
-		return "", err
+		return Receipt{}, err
 	}
 	msg.Subject(m.Title)
 	msg.SetDateWithValue(m.At) // use cluster time: the system clock may be in 1970
@@ -57,10 +57,10 @@ func (s *Sender) mail(ctx context.Context, m alerting.Message) (string, error) {
 	msg.SetBodyString(mail.TypeTextPlain, m.Text+"\n")
 	conn, err := client.DialToSMTPClientWithContext(ctx)
 	if errors.As(err, new(*tls.CertificateVerificationError)) {
-		return "", fmt.Errorf("%w: for a self-signed certificate or a private CA, "+
+		return Receipt{}, fmt.Errorf("%w: for a self-signed certificate or a private CA, "+
 			"store the certificate in a secret and set ca to its name", err)
 	} else if err != nil {
-		return "", err
+		return Receipt{}, err
 	}
 	defer func() { // the result is already known
 		_ = conn.Quit()
@@ -69,18 +69,15 @@ func (s *Sender) mail(ctx context.Context, m alerting.Message) (string, error) {
 	return deliver(conn, msg)
 }
 
-// Partly is the prefix of the response for an email that reached only some recipients.
-const Partly = "not delivered to "
-
 // deliver sends msg to the recipients that the server accepts. The library's Send fails if any is rejected.
-func deliver(conn *smtp.Client, msg *mail.Msg) (string, error) {
+func deliver(conn *smtp.Client, msg *mail.Msg) (Receipt, error) {
 	from, noSender := msg.GetSender(false)
 	recipients, noRecipients := msg.GetRecipients()
 	if err := errors.Join(noSender, noRecipients, conn.UpdateDeadline(Timeout)); err != nil {
-		return "", err
+		return Receipt{}, err
 	}
 	if err := conn.Mail(from); err != nil {
-		return "", fmt.Errorf("sender %s rejected: %w", from, err)
+		return Receipt{}, fmt.Errorf("sender %s rejected: %w", from, err)
 	}
 	var refused []string
 	for _, to := range recipients {
@@ -89,7 +86,7 @@ func deliver(conn *smtp.Client, msg *mail.Msg) (string, error) {
 		}
 	}
 	if len(refused) == len(recipients) {
-		return "", errors.New("all recipients rejected: " + strings.Join(refused, ", "))
+		return Receipt{}, errors.New("all recipients rejected: " + strings.Join(refused, ", "))
 	}
 	body, err := conn.Data()
 	if err == nil {
@@ -100,9 +97,10 @@ func deliver(conn *smtp.Client, msg *mail.Msg) (string, error) {
 	}
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("send the message: %w", err)
+		return Receipt{}, fmt.Errorf("send the message: %w", err)
 	case len(refused) > 0:
-		return Partly + strings.Join(refused, ", ") + "; delivered to the other recipients", nil
+		answer := "not delivered to " + strings.Join(refused, ", ") + "; delivered to the other recipients"
+		return Receipt{Answer: answer, Partial: true}, nil
 	}
-	return body.(*smtp.DataCloser).ServerResponse(), nil
+	return Receipt{Answer: body.(*smtp.DataCloser).ServerResponse()}, nil
 }

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/alerting"
-	"piccolo.io/piccolo/node/alerting/channel"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
@@ -89,7 +87,7 @@ func (c *courier) step(ctx context.Context) time.Duration {
 	if err := c.save(ctx); errors.Is(err, store.ErrDeposed) || errors.Is(err, store.ErrNoQuorum) || ctx.Err() != nil {
 		return storeAgain
 	}
-	answer, err := c.send(ctx, c.channel, message)
+	receipt, err := c.send(ctx, c.channel, message)
 	if err != nil {
 		pause := doubling.Nth(retryMin, retryMax, c.failures)
 		c.failures++
@@ -97,8 +95,9 @@ func (c *courier) step(ctx context.Context) time.Duration {
 		c.failed(ctx, err)
 		return pause
 	}
-	if strings.HasPrefix(answer, channel.Partly) {
-		c.h.Logger.Warn("notification did not reach all recipients", "channel", c.channel.Name, "answer", answer)
+	if receipt.Partial {
+		c.h.Logger.Warn("notification did not reach all recipients",
+			"channel", c.channel.Name, "answer", receipt.Answer)
 	}
 	c.outbox.Delivered(s.Now)
 	c.failing = time.Time{}

@@ -155,17 +155,17 @@ func (m *manager) testChannel(ctx context.Context, p auth.Principal, name string
 		return none, api.NotFoundf("channel %q not found", topology.Shorten(name)).
 			WithHint("run `piccolo alert config` to see the channels")
 	}
-	answer, err := m.send(ctx, c, alerting.TestMessage(m.h.Topology().Name, p.String(), m.h.Now()))
+	receipt, err := m.send(ctx, c, alerting.TestMessage(m.h.Topology().Name, p.String(), m.h.Now()))
 	if err != nil {
 		return none, api.Unavailablef("cannot send to channel %s: %w", name, err)
 	}
-	return alerting.TestResult{Channel: name, Answer: answer}, nil
+	return alerting.TestResult{Channel: name, Answer: receipt.Answer}, nil
 }
 
-func (m *manager) send(ctx context.Context, c alerting.Channel, message alerting.Message) (string, error) {
+func (m *manager) send(ctx context.Context, c alerting.Channel, message alerting.Message) (channel.Receipt, error) {
 	s, err := channel.New(c, m.secret)
 	if err != nil {
-		return "", err
+		return channel.Receipt{}, err
 	}
 	return s.Send(ctx, message)
 }

@@ -227,6 +227,8 @@ type project struct {
 	builds   []Build
 	errors   []Finding
 	warnings []Finding
+	// withUnknownKeys lists the services from which an unknown key was dropped.
+	withUnknownKeys []string
 	// partial means that invalid parts were dropped from the files, and the rest may depend on them.
 	partial bool
 }

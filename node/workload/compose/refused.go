@@ -2,6 +2,7 @@ package compose
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/xrash/smetrics"
 
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/envfile"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -111,6 +113,7 @@ func (p *project) complaint(text string) (again bool) {
 			hint = "define services under services:"
 		}
 		p.fail(noSuchKey, hint, full...)
+		p.withUnknownKeys = append(p.withUnknownKeys, p.errors[len(p.errors)-1].Service)
 		again = p.sources.drop(full) || again
 	}
 	p.partial = p.partial || !again
@@ -283,13 +286,14 @@ func (p *project) validate() {
 		return
 	}
 	failed := len(p.errors) > 0
-	for _, e := range list.Unwrap() {
-		if strings.HasPrefix(e.Error(), "data ") {
+	for _, err := range list.Unwrap() {
+		e, _ := errors.AsType[*workload.ValidationError](err)
+		if e.Kind == workload.PartData {
 			continue // protections has reported it
 		}
-		f := p.placed(e.Error())
-		mayBeConsequence := f.Key == "" || strings.HasSuffix(f.Key, ".image") ||
-			f.Message == "is defined twice" || strings.HasPrefix(f.Message, "undefined ")
+		f := p.placed(e)
+		mayBeConsequence := e.Kind == workload.PartApp || strings.HasSuffix(f.Key, ".image") ||
+			errors.Is(e, workload.ErrDefinedTwice) || errors.Is(e, workload.ErrUndefined)
 		if failed && mayBeConsequence {
 			continue // follows from an earlier error
 		}
@@ -297,25 +301,25 @@ func (p *project) validate() {
 	}
 }
 
-// placed converts an App.Validate message of the form "KIND NAME: FIELD: …" to a Finding with a location.
-func (p *project) placed(text string) Finding {
-	head, rest, ok := strings.Cut(text, ": ")
-	kind, name, named := strings.Cut(head, " ")
-	if !ok || !named {
-		return Finding{Message: text}
+// placed converts an error of App.Validate to a Finding with a location.
+func (p *project) placed(e *workload.ValidationError) Finding {
+	if e.Kind == workload.PartApp {
+		return Finding{Message: e.Error()}
 	}
-	field, message, deeper := strings.Cut(rest, ": ")
-	path := []string{kind + "s", name}
-	if kind == "service" {
-		path[1] = p.written(name)
-		path = append(path, keyOf(field)...)
-	} else {
-		path = append(path, field)
+	part := []string{string(e.Kind) + "s", e.Name}
+	if e.Kind == workload.PartService {
+		part[1] = p.written(e.Name)
 	}
-	if f := p.finding(message, "", path...); deeper && f.Line > 0 {
-		return f
+	if len(e.Path) > 0 {
+		key := e.Path[:1]
+		if e.Kind == workload.PartService {
+			key = keyOf(e.Path[0])
+		}
+		if f := p.finding(e.Below(1), "", slices.Concat(part, key)...); f.Line > 0 {
+			return f
+		}
 	}
-	return p.finding(rest, "", path[:2]...)
+	return p.finding(e.Below(0), "", part...)
 }
 
 // keyOf returns the Compose key path of a service field.

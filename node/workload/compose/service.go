@@ -112,11 +112,7 @@ func (s *service) convert() {
 }
 
 // misspelled reports whether the service has an unknown key, which may be a misspelling of image.
-func (s *service) misspelled() bool {
-	return slices.ContainsFunc(s.errors, func(f Finding) bool {
-		return f.Service == s.written && f.Message == noSuchKey
-	})
-}
+func (s *service) misspelled() bool { return slices.Contains(s.withUnknownKeys, s.written) }
 
 // process converts command and entrypoint, for which an empty list differs from an absent key.
 func (s *service) process() {

@@ -47,7 +47,9 @@ func (p *planner) find(q request) (*board, workload.Text) {
 		return nil, workload.Say(why)
 	}
 	// Ranking is cheap and checking is not, and the first choice usually passes.
-	passes := func(b *board) bool { return !q.cannotGetImage(b, p.imageOn(b, q)) && p.refuses(q, b, homes) == "" }
+	passes := func(b *board) bool {
+		return !q.cannotGetImage(b, p.imageOn(b, q)) && p.refuses(q, b, homes).kind == accepted
+	}
 	best := p.best(q, func(*board) bool { return true })
 	if best != nil && !passes(best) {
 		best = p.best(q, passes)
@@ -163,37 +165,40 @@ func (q request) id() string {
 	return q.slot.id(q.slot.service.hash)
 }
 
-// refuses returns why the instance cannot be placed on b, or "" if it can.
-func (p *planner) refuses(q request, b *board, homes []home) string {
+// refuses returns why the instance cannot be placed on b, or accepted if it can.
+func (p *planner) refuses(q request, b *board, homes []home) rejection {
 	if q.only != nil && b != q.only {
-		return "is not a candidate"
+		return rejection{unsuitable, "is not a candidate"}
 	}
 	if why := cmp.Or(q.refusal(b), p.awayFromData(q, b)); why != "" {
-		return why
+		return rejection{unsuitable, why}
 	}
 	if why := q.unconnected(b); why != "" {
-		return why
+		return rejection{noNetwork, why}
 	}
 	for _, h := range homes {
 		if why := h.refuses(b); why != "" {
-			return why
+			return rejection{unsuitable, why}
 		}
 	}
 	if why := q.slot.service.apart(q.def, b); why != "" {
-		return why
+		return rejection{unsuitable, why}
 	}
 	if most := q.def.Placement.MaxPerNode; most > 0 {
 		if n := q.otherSlotsOn(b); n >= most {
-			return fmt.Sprintf("has reached the service's limit of %d per node", n)
+			return rejection{unsuitable, fmt.Sprintf("has reached the service's limit of %d per node", n)}
 		}
 	}
 	if why := b.shortage(q); why != "" {
-		return why
+		return rejection{noRoom, why}
 	}
 	if why := b.collides(q).Plain; why != "" {
-		return why
+		return rejection{collision, why}
 	}
-	return p.runsElsewhere(q, b)
+	if why := p.runsElsewhere(q, b); why != "" {
+		return rejection{unsuitable, why}
+	}
+	return rejection{kind: accepted}
 }
 
 // otherSlotsOn counts the service's other slots on b. It counts slots because one slot may have two instances during an

@@ -13,11 +13,28 @@ import (
 // namesShown is the number of names shown when a list of nodes is abbreviated.
 const namesShown = 5
 
+// rejection is why a node cannot take an instance.
+type rejection struct {
+	kind rejectionKind
+	// phrase follows the node's name, as in "has no /dev/ttyUSB0".
+	phrase string
+}
+
+type rejectionKind int
+
+const (
+	accepted rejectionKind = iota
+	unsuitable
+	noNetwork
+	noRoom
+	collision
+)
+
 // explain returns why each node rejects an instance, grouping nodes with the same reason.
 func (p *planner) explain(q request, homes []home) workload.Text {
-	var order []string
-	names := map[string][]string{}
-	first := map[string]*board{}
+	var order []rejection
+	names := map[rejection][]string{}
+	first := map[rejection]*board{}
 	all := 0
 	var tight []*board
 	for _, b := range p.boards {
@@ -26,7 +43,7 @@ func (p *planner) explain(q request, homes []home) workload.Text {
 		}
 		all++
 		why := p.refuses(q, b, homes)
-		if why == b.shortage(q) {
+		if why.kind == noRoom {
 			tight = append(tight, b)
 		}
 		if names[why] == nil {
@@ -41,7 +58,7 @@ func (p *planner) explain(q request, homes []home) workload.Text {
 	for _, n := range names {
 		slices.Sort(n)
 	}
-	lean.SortStableFunc(order, func(x, y string) int { return strings.Compare(names[x][0], names[y][0]) })
+	lean.SortStableFunc(order, func(x, y rejection) int { return strings.Compare(names[x][0], names[y][0]) })
 	var out workload.Text
 	separator := ""
 	hints := ""
@@ -51,15 +68,15 @@ func (p *planner) explain(q request, homes []home) workload.Text {
 		if len(names[why]) == all && all > 2 {
 			who = fmt.Sprintf("all %d nodes", all)
 		}
-		part := workload.Say(who, ": ", conjugate(why, len(names[why])))
-		switch collision := b.collides(q); why {
-		case b.shortage(q):
+		part := workload.Say(who, ": ", conjugate(why.phrase, len(names[why])))
+		switch why.kind {
+		case noRoom:
 			part.Code = workload.ReasonNoRoom
-		case collision.Plain:
-			if collision.Marks != "" {
-				part = workload.Say(who, ": ", collision)
+		case collision:
+			if marked := b.collides(q); marked.Marks != "" {
+				part = workload.Say(who, ": ", marked)
 			}
-		case q.unconnected(b):
+		case noNetwork:
 			part = workload.Say(fmt.Sprintf("no network %q on %s", q.missingNetwork(b), who))
 			hints += "; create it with `podman network create " + q.missingNetwork(b) + "`"
 		}
