@@ -30,7 +30,8 @@ func TestCardNeedsClusterOrTokenFile(t *testing.T) {
 	}
 	run := func(args ...string) (int, string) {
 		var out bytes.Buffer
-		in := strings.NewReader("\ufeff" + token.Reveal() + "\r\n")
+		characters := strings.Split(token.Reveal()+"\r\n", "")
+		in := strings.NewReader("\xff\xfe" + strings.Join(characters, "\x00") + "\x00") // UTF-16, as PowerShell writes
 		return Run(t.Context(), append([]string{"piccolo"}, args...), Streams{In: in, Out: &out, Err: &out}, env), out.String()
 	}
 	prepare := func(more ...string) []string { return append([]string{"card", boot, "--release", dist}, more...) }

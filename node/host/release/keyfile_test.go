@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/host/release"
@@ -12,9 +13,11 @@ import (
 
 func TestReadKeysAcceptsOnlyPublicKeyFiles(t *testing.T) {
 	a, b := releasetest.NewKey(t).Public, releasetest.NewKey(t).Public
+	inUTF16 := "\xfe\xff\x00" + strings.Join(strings.Split(a+"\n"+b, ""), "\x00")
 	for content, want := range map[string][]string{
 		"untrusted comment: minisign public key\n" + a + "\n": {a},
 		"\ufeff" + a + "\r\n" + b + "\r\n":                    {a, b},
+		inUTF16:                                               {a, b},
 		a + "\nsomething else\n":                              nil,
 		"\n":                                                  nil,
 	} {
