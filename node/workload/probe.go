@@ -45,7 +45,7 @@ type Website struct {
 
 func (s ContainerSpec) probes(f findings) {
 	if s.Live != nil && s.Health != nil {
-		f.add("live: cannot be combined with healthcheck: remove one")
+		f.at("live").add("cannot be combined with healthcheck: remove one")
 	}
 	for name, probe := range map[string]*HealthCheck{"live": s.Live, "ready": s.Ready} {
 		if probe == nil {

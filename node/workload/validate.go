@@ -638,7 +638,7 @@ func (s ContainerSpec) kernel(f findings) {
 	}
 	number(f, "oom_score_adj", s.OOMScoreAdj, -1000, 1000)
 	if _, err := strconv.ParseUint(s.Umask, 8, 9); s.Umask != "" && (err != nil || len(s.Umask) != 4) {
-		f.add("umask: must be between 0000 and 0777")
+		f.at("umask").add("must be between 0000 and 0777")
 	}
 }
 
