@@ -11,8 +11,8 @@ import (
 func utf16(text string) string {
 	var b strings.Builder
 	b.WriteString("\xff\xfe")
-	for _, c := range []byte(text) {
-		b.Write([]byte{c, 0})
+	for _, c := range text {
+		b.Write([]byte{byte(c), byte(c >> 8)})
 	}
 	return b.String()
 }
