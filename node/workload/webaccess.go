@@ -65,7 +65,9 @@ var (
 // ParseWebLogins parses the secret of WebAccess.BasicAuth, by user. Its errors do not quote the content.
 func ParseWebLogins(content []byte) (map[string]WebLogin, error) {
 	logins := map[string]WebLogin{}
-	for i, line := range strings.Split(textfile.Decode(string(content)), "\n") {
+	// A lone CR ends a line too. Otherwise all other logins would become a part of the first password.
+	text := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(textfile.Decode(string(content)))
+	for i, line := range strings.Split(text, "\n") {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
 		}

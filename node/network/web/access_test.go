@@ -24,7 +24,7 @@ func TestAccessRulesAreEnforced(t *testing.T) {
 	defer service.Close()
 	hash, err := bcrypt.GenerateFromPassword([]byte("hashed"), bcrypt.MinCost)
 	runtest.OK(t, err)
-	secrets := map[string]string{"1": "\ufeff# users\r\nann:pla:in\r\nbob:" + string(hash) + "\n\n", "damaged": "ann"}
+	secrets := map[string]string{"1": "\ufeff# users\r\nann:pla:in\rbob:" + string(hash) + "\n\n", "damaged": "ann"}
 	s := New(Options{Logger: slog.New(slog.DiscardHandler), Passwords: func(_ context.Context, a workload.WebAccess) ([]byte, error) {
 		if secrets[a.Version] == "" {
 			return nil, errors.New("no master is reachable")
