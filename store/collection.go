@@ -49,30 +49,40 @@ func NewCollection[T any](m *Member, prefix, kind string) *Collection[T] {
 }
 
 // Get reads a record with a quorum read. It fails with ErrNotFound or ErrUnreadable.
+//
+//go:noinline
 func (c *Collection[T]) Get(ctx context.Context, key string) (Record[T], error) {
 	return typed[T](c.raw.getCurrent(ctx, key))
 }
 
 // GetStale reads a record from this member's local copy, which may be out of date, and works without a quorum. It fails
 // with ErrNotFound or ErrUnreadable.
+//
+//go:noinline
 func (c *Collection[T]) GetStale(ctx context.Context, key string) (Record[T], error) {
 	return typed[T](c.raw.getStale(ctx, key))
 }
 
 // List returns all records in key order, and the store's revision. If some records are unreadable, it returns the rest
 // along with an error that wraps ErrUnreadable and names each of them.
+//
+//go:noinline
 func (c *Collection[T]) List(ctx context.Context) ([]Record[T], int64, error) {
 	records, rev, err := c.raw.all(ctx)
 	return allTyped[T](records), rev, err
 }
 
 // Create writes a new record and returns its revision. It fails with ErrExists if the key is taken.
+//
+//go:noinline
 func (c *Collection[T]) Create(ctx context.Context, key string, value T, opts ...WriteOption) (int64, error) {
 	return c.raw.commitCreate(ctx, key, value, opts)
 }
 
 // Update replaces the record that the caller read at revision rev and returns the new revision. It fails with
 // ErrConflict if the record has changed since, or with ErrNotFound.
+//
+//go:noinline
 func (c *Collection[T]) Update(
 	ctx context.Context, key string, rev int64, value T, opts ...WriteOption,
 ) (int64, error) {
@@ -81,6 +91,8 @@ func (c *Collection[T]) Update(
 
 // Delete removes the record if it is still at revision rev, which may be AnyRevision. It fails with ErrNotFound or
 // ErrConflict.
+//
+//go:noinline
 func (c *Collection[T]) Delete(ctx context.Context, key string, rev int64, opts ...WriteOption) error {
 	return c.raw.commitDelete(ctx, key, rev, opts)
 }
@@ -90,6 +102,8 @@ func (c *Collection[T]) Delete(ctx context.Context, key string, rev int64, opts 
 //
 // Modify retries a few times on conflict, so change may be called more than once and must not retain the pointer.
 // Top-level fields that T lacks because a newer release wrote them are preserved; unknown nested fields are not.
+//
+//go:noinline
 func (c *Collection[T]) Modify(
 	ctx context.Context, key string, change func(*T) error, opts ...WriteOption,
 ) (int64, bool, error) {
@@ -98,31 +112,43 @@ func (c *Collection[T]) Modify(
 
 // Put creates or replaces a record, and skips the write if the value is unchanged. It returns the record's revision and
 // whether it was written. Use it only for records with a single writer.
+//
+//go:noinline
 func (c *Collection[T]) Put(ctx context.Context, key string, value T, opts ...WriteOption) (int64, bool, error) {
 	return c.raw.readModifyWrite(ctx, key, true, func(v any) error { *v.(*T) = value; return nil }, opts)
 }
 
 // OpCreate returns the Commit operation equivalent to Create.
+//
+//go:noinline
 func (c *Collection[T]) OpCreate(key string, value T, opts ...WriteOption) Op {
 	return c.raw.put("create", key, 0, value, opts)
 }
 
 // OpUpdate returns the Commit operation equivalent to Update. rev may be AnyRevision.
+//
+//go:noinline
 func (c *Collection[T]) OpUpdate(key string, rev int64, value T, opts ...WriteOption) Op {
 	return c.raw.update(key, rev, value, opts)
 }
 
 // OpDelete returns the Commit operation equivalent to Delete.
+//
+//go:noinline
 func (c *Collection[T]) OpDelete(key string, rev int64, opts ...WriteOption) Op {
 	return c.raw.delete(key, rev, opts)
 }
 
 // OpCheck returns an operation that writes nothing and fails the Commit unless the record is at revision rev.
 // AnyRevision requires that the record exists, and 0 that it does not.
+//
+//go:noinline
 func (c *Collection[T]) OpCheck(key string, rev int64) Op { return c.raw.op("check", key, rev) }
 
 // OpCheckAll returns an operation that writes nothing and fails the Commit with ErrConflict if any record in the
 // collection was written after revision rev. Records deleted since then are ignored.
+//
+//go:noinline
 func (c *Collection[T]) OpCheckAll(rev int64) Op {
 	return Op{key: c.raw.prefix, verb: "check all of", rev: rev, all: true}
 }

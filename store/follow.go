@@ -46,6 +46,8 @@ type Unreadable struct {
 //
 // Follow returns fn's error, nil when ctx is done, or ErrClosed when the member stops. It retries after any other
 // error, with a backoff of up to two seconds.
+//
+//go:noinline
 func (c *Collection[T]) Follow(ctx context.Context, fn func(Batch[T]) error) error {
 	return c.raw.follow(ctx, typedBatches(fn))
 }
@@ -86,6 +88,8 @@ func (c *untyped) stream(ctx context.Context) context.Context {
 // nothing has changed. This is the only way for a follower to learn that it is up to date. The request is dropped while
 // any of the followers is starting or lagging, so a caller that waits for the result must repeat it. TellProgress
 // neither contacts other members nor writes.
+//
+//go:noinline
 func (c *Collection[T]) TellProgress(ctx context.Context) error { return c.raw.requestProgress(ctx) }
 
 func (c *untyped) requestProgress(ctx context.Context) error {

@@ -13,7 +13,7 @@ import (
 )
 
 // untyped implements Collection[T] on values of type *T. Go compiles a generic method for every T, in every package
-// that can reach the type, so Collection's own methods only convert, and nothing that they call is inlined.
+// that can reach the type, so Collection's own methods only convert. The noinline directives keep them short.
 type untyped struct {
 	m        *Member
 	prefix   string // full prefix, with a trailing slash
