@@ -3,11 +3,14 @@
 package console
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"testing"
+
+	"piccolo.io/piccolo/node/api/deploy"
 )
 
 var (
@@ -17,6 +20,12 @@ var (
 
 // TestMain builds the binary that the boards get, unless PICCOLO_BIN names another.
 func TestMain(m *testing.M) {
+	if len(os.Args) == 2 && os.Args[1] == "read-upload" { // started by a master in the test's process
+		if deploy.Main(context.Background(), os.Stdin, os.Stdout) != nil {
+			os.Exit(1)
+		}
+		return
+	}
 	flag.Parse()
 	if os.Getenv("PICCOLO_BIN") == "" && !*inProcess {
 		build := exec.Command("make", "--no-print-directory", "-C", "../..", "build")

@@ -4,10 +4,12 @@ package console
 
 import (
 	"cmp"
+	"os"
 	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/topology"
 )
 
 // TestMainPages is what CI runs, with `make test-console`. It deploys an app through the console, and then opens every
@@ -15,6 +17,7 @@ import (
 func TestMainPages(t *testing.T) {
 	c := withoutBoards(t, 1)
 	password := c.user("anna", auth.Rights{Role: auth.RoleAdmin})
+	c.acceptUploads()
 	b := c.browser()
 	b.signInAs("anna", password)
 
@@ -40,6 +43,18 @@ func TestMainPages(t *testing.T) {
 	b.click("Charts")
 	b.waitInMain("Memory")
 	b.waitLoaded()
+}
+
+// acceptUploads restarts a master in this process with the command that reads the deploy page's files.
+func (c *cluster) acceptUploads() {
+	c.t.Helper()
+	self, err := os.Executable()
+	c.must(err)
+	master := c.local.Master()
+	master.Options.ReadUpload = []string{self, "read-upload"}
+	master.Restart()
+	c.local.WaitStatus(master, topology.StatusReady)
+	c.api = master.API()
 }
 
 // waitInMain is like waitText, but ignores the menu.
