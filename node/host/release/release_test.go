@@ -63,7 +63,7 @@ func TestParseRejectsInvalidManifests(t *testing.T) {
 		{`{`, `[`, "is not a valid release manifest"},
 		{`"v1"`, `"v1; reboot"`, "invalid version"},
 		{`"time"`, `"when"`, "missing time"},
-		{`"oldest_format": 0`, `"oldest_format": 99`, "oldest format 99"},
+		{`"oldest_format": `, `"oldest_format": 99`, "oldest format 99"},
 		{`"store": "`, `"store": "v`, "invalid store version"},
 		{`"tarballs"`, `"none"`, "no tarball"},
 		{`"arm64":`, `"\u001b":`, "invalid architecture"},
