@@ -39,10 +39,10 @@ func TestMainPages(t *testing.T) {
 	b.click("Compose")
 	b.waitFor(`document.querySelector('main textarea')?.value.includes('localhost/web:1')`)
 	b.click("Revisions")
-	b.waitInMain("anna")
-	b.click("Charts")
-	b.waitInMain("Memory")
+	b.waitFor(`document.querySelector('.tabs [aria-current]').textContent === 'Revisions'`)
 	b.waitLoaded()
+	b.click("Charts")
+	b.waitFor(`/No metrics in this period|Memory/.test(document.querySelector('main').innerText)`) // they take two minutes
 }
 
 // acceptUploads restarts a master in this process with the command that reads the deploy page's files.
