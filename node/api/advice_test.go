@@ -143,7 +143,7 @@ func TestAdviceListsAppsThatStayUnhealthy(t *testing.T) {
 // TestAdviceNeverSuggestsResettingAMaster covers a copied identity. A reset could destroy the cluster.
 func TestAdviceNeverSuggestsResettingAMaster(t *testing.T) {
 	f := newSnapshot()
-	f.mode, f.modeReason = "Offline", topology.ErrIdentityInUse.Error()
+	f.mode, f.modeCode = "Offline", workload.ReasonIdentityInUse
 	for _, master := range []bool{true, false} {
 		st, err := api.GetStatus.Run(t.Context(), f.serve(t, master).Router, auth.Local("n-main", topology.RoleMaster), op.None{})
 		if err != nil || len(st.Advice) == 0 || !strings.Contains(st.Advice[0], "Turn off") || strings.Contains(strings.Join(st.Advice, " "), "piccolo reset") == master {

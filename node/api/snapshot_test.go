@@ -31,6 +31,7 @@ type snapshot struct {
 	mode   string
 	// modeReason says why, and clockDoubt what is wrong with the node's clock.
 	modeReason, clockDoubt string
+	modeCode               workload.ReasonCode
 	// instances beside the one that is always there.
 	instances []workload.InstanceStatus
 	// streams serve requests; an empty answer where nil.
@@ -122,7 +123,7 @@ func (s self) Status() api.SelfStatus {
 	if s.id == "n-sub" {
 		role = topology.RoleSub
 	}
-	return api.SelfStatus{ID: s.id, Role: role, Master: s.f.master, Mode: s.f.mode, ModeReason: s.f.modeReason, ClockDoubt: s.f.clockDoubt}
+	return api.SelfStatus{ID: s.id, Role: role, Master: s.f.master, Mode: s.f.mode, ModeReason: s.f.modeReason, ModeCode: s.f.modeCode, ClockDoubt: s.f.clockDoubt}
 }
 func (self) Leave(context.Context) error { return errors.ErrUnsupported }
 

@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/api/deploy"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cli/internal/boardcmd"
 	"piccolo.io/piccolo/node/cli/internal/settings"
 	"piccolo.io/piccolo/node/feature"
@@ -43,6 +46,7 @@ func brokerBench(t *testing.T) *bench {
 	b, c := benchWith(t, func(h *feature.Host) {
 		notes.Serve(h)
 		editor.Serve(h)
+		op.Handle(h.Router, deploy.ListPaths, func(context.Context, auth.Principal, string) ([]string, error) { return nil, nil })
 	})
 	since := time.Now().Add(-time.Hour)
 	c.Main.Run().Report(func(plan workload.Plan, report *workload.Report) {

@@ -1,10 +1,14 @@
 package rest_test
 
 import (
+	"context"
 	"net/http"
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/workload"
 )
 
 func TestTopologyKeepsUnknownSettings(t *testing.T) {
@@ -39,6 +43,11 @@ func TestTopologyKeepsUnknownSettings(t *testing.T) {
 func TestChildClusterOlderThanVersion1IsRefused(t *testing.T) {
 	t.Parallel()
 	c := start(t)
+	admit := func(context.Context, auth.Principal, workload.ClusterRegistration) (workload.ClusterAdmission, error) {
+		t.Error("the child was admitted")
+		return workload.ClusterAdmission{}, nil
+	}
+	op.Handle(c.Service.Router, api.RegisterCluster, admit)
 	s, _, _ := c.Serve()
 	x := tlsCaller(t, c, s, nil, true)
 	for _, format := range []string{"", "4"} {
