@@ -59,7 +59,7 @@ var owners = []struct {
 	{"github.com/urfave/", []string{"node/cli"}},
 	{"google.golang.org/grpc", []string{"node/api/rpc", "node/api/client", "node/api/piccolov1", "node/api/internal/codec", "store", "scripts/bench"}}, // simulated subs
 	{"github.com/google/go-containerregistry", []string{"node/feature/images", "scripts/chaos/life"}},
-	{"github.com/BurntSushi/toml", []string{"node/feature/images"}},
+	{"github.com/BurntSushi/toml", []string{"node/feature/images", "podman"}},
 	{"github.com/expr-lang/expr", []string{"node/workload/rule"}},
 	{"github.com/robfig/cron", []string{"node/workload/rule"}},
 	{"github.com/eclipse/paho", []string{"node/feature/rules/signal"}},

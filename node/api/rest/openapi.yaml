@@ -474,9 +474,8 @@ paths:
       operationId: rollBackAppWithData
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
-        - {description: '`dry_run` only returns what would change.', in: query, name: dry_run, schema: {type: boolean}}
       requestBody:
-        content: {application/json: {schema: {$ref: '#/components/schemas/RollbackRequest'}}}
+        content: {application/json: {schema: {$ref: '#/components/schemas/DataRollbackRequest'}}}
         required: true
       responses:
         "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Deployment'}}}, description: OK}
@@ -2618,7 +2617,7 @@ components:
       additionalProperties: false
       description: Describes an alert in a ClusterSummary.
       properties:
-        id: {description: '`id` is the alert''s `id` in its cluster, and `silenced` means that the cluster sends no notifications for it. Older clusters report neither.', type: string}
+        id: {description: '`id` is the alert''s `id` in its cluster, and `silenced` means that the cluster sends no notifications for it.', type: string}
         message: {type: string}
         node: {type: string}
         raised_at: {format: date-time, type: string}
@@ -2689,7 +2688,7 @@ components:
         spec: {$ref: '#/components/schemas/App'}
         state: {enum: [Running, Deploying, Degraded, RollingBack, RolledBack, Paused, Stopped]}
         unreachable: {description: '`unreachable` describes the services that cannot reach a service that they refer to.', items: {type: string}, type: array}
-        verdict: {description: '`verdict` is the outcome of the latest change. Masters before format 4 omit it.', enum: [pending, succeeded, rolled-back, failed, degraded]}
+        verdict: {description: '`verdict` is the outcome of the latest change.', enum: [pending, succeeded, rolled-back, failed, degraded]}
       required: [name, revision, running_revision, state, services, since, created_at, by, spec, instances]
       type: object
     AppDiff:
@@ -2735,7 +2734,7 @@ components:
         since: {description: '`since` is when the rollout entered its state. `created_at` and `by` refer to the desired revision.', format: date-time, type: string}
         state: {enum: [Running, Deploying, Degraded, RollingBack, RolledBack, Paused, Stopped]}
         unreachable: {description: '`unreachable` describes the services that cannot reach a service that they refer to.', items: {type: string}, type: array}
-        verdict: {description: '`verdict` is the outcome of the latest change. Masters before format 4 omit it.', enum: [pending, succeeded, rolled-back, failed, degraded]}
+        verdict: {description: '`verdict` is the outcome of the latest change.', enum: [pending, succeeded, rolled-back, failed, degraded]}
       required: [name, revision, running_revision, state, services, since, created_at, by]
       type: object
     AppSummary:
@@ -3180,6 +3179,13 @@ components:
         reason: {type: string}
         remedy: {$ref: '#/components/schemas/Remedy'}
       required: [app, name, fate]
+      type: object
+    DataRollbackRequest:
+      additionalProperties: false
+      description: Selects the revision to which an app and its data return.
+      properties:
+        revision: {description: '`revision` is the revision to restore, or 0 for the previous healthy one.', type: integer}
+      required: [revision]
       type: object
     Deployment:
       additionalProperties: false
@@ -3809,7 +3815,7 @@ components:
         created_at: {format: date-time, type: string}
         degraded: {description: '`degraded` is the sorted list of the node''s links that are broken although both ends are alive. It does not affect `status` and is not persisted.', items: {$ref: '#/components/schemas/Link'}, type: array}
         format: {description: '`format` is the data format that the node supports. See the constant [`format`].', type: integer}
-        format_of: {description: '`format_of` is the version that reported `format`. A master that predates formats updates only `version`.', type: string}
+        format_of: {description: '`format_of` is the version that reported `format`. A leader of 1.0 resets `format` if it differs from `version`.', type: string}
         former_names: {description: '`former_names` are the node''s previous names, oldest first. They stay reserved, because the placement rules of apps may refer to them.', items: {type: string}, type: array}
         gossip_port: {description: '`gossip_port` is the node''s gossip port, for both TCP and UDP.', type: integer}
         id: {description: '`id` is "n-" followed by the first 12 hex digits of the SHA-256 of the node''s public key. A node is identified by its key, never by its address.', type: string}
@@ -4642,7 +4648,7 @@ components:
         forecast: {description: '`forecast` says in one line what the loss of a node would do. Only a master with a quorum knows it.', type: string}
         nodes: {additionalProperties: {type: integer}, description: '`nodes` counts the nodes by state.', propertyNames: {$ref: '#/components/schemas/NodeStatus'}, type: object}
         old_copies: {description: '`old_copies` lists the anonymous volumes, as APP/VOLUME, that services have left behind.', items: {type: string}, type: array}
-        overview: {$ref: '#/components/schemas/Overview', description: '`overview` merges `down`, `alerts` and `advice` for people. `nodes` before format 5 omit it.'}
+        overview: {$ref: '#/components/schemas/Overview', description: '`overview` merges `down`, `alerts` and `advice` for people.'}
         running: {type: integer}
         self: {$ref: '#/components/schemas/Self'}
         unprotected: {description: '`unprotected` lists the volumes, as APP/VOLUME, that have neither a copy on another node nor a backup.', items: {type: string}, type: array}
@@ -5062,7 +5068,7 @@ components:
       properties:
         allow_from: {description: '`allow_from` is a comma-separated list of the clients'' addresses and networks.', type: string}
         basic_auth: {description: '`basic_auth` names a secret with one USER:PASSWORD on each line.', type: string}
-        port: {description: '`port` replaces the website''s own port, which must be 0. An older node, master or client that drops the restriction therefore has no port to forward to.', type: integer}
+        port: {description: '`port` replaces the website''s own port, which must be 0. A client that drops the restriction therefore has no port to forward to.', type: integer}
         version: {description: '`version` is the current version of that secret. The masters set it.', type: string}
       required: [port]
       type: object
