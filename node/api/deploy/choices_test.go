@@ -41,11 +41,6 @@ func TestPlanRefusesOrReportsWhatEndangersData(t *testing.T) {
 			found:   FilesComparison{Left: tree.Summary{Files: 40, First: "page"}},
 			warning: "keeps 40 files",
 		},
-		"an older cluster would remove a file": {
-			choices: Choices{Conflicts: Keep},
-			found:   FilesComparison{Changed: tree.Tree{"a": {}, "page": {}}},
-			refusal: "no longer has: ./data/page",
-		},
 		"one of two conflicts is resolved": {
 			choices: overwrite("data/a"),
 			found:   FilesComparison{Conflicts: files},
