@@ -208,20 +208,7 @@ func (c *chain) Entries(ctx context.Context) ([]auth.AuditEntry, error) {
 			e.Hash = ""
 		}
 	}
-	old, err := records.Values(ctx, c.unchained)
-	if err != nil {
-		return nil, err
-	}
-	// Merge by time, but preserve the order within each list, since clocks may be wrong.
-	out := make([]auth.AuditEntry, 0, len(chained)+len(old))
-	for _, e := range chained {
-		for len(old) > 0 && !old[0].At.After(e.At) {
-			out = append(out, old[0])
-			old = old[1:]
-		}
-		out = append(out, e)
-	}
-	return slices.Concat(out, old), nil
+	return c.withUnchained(ctx, chained)
 }
 
 // Verify checks that no entry is missing or modified.

@@ -153,8 +153,7 @@ func (n Node) Deliver(ctx context.Context, path string, d Delivery, archive io.R
 	return r.Kept, err
 }
 
-// KeepRestored makes the files of a project path in a restored disk image count as the delivery d.ID. A node of format
-// 4 does nothing.
+// KeepRestored makes the files of a project path in a restored disk image count as the delivery d.ID.
 func (n Node) KeepRestored(ctx context.Context, inImage Place, d Delivery) error {
 	_, err := n.run(ctx, job{Do: doKeepRestored, Place: inImage, Delivery: d}, nil, nil)
 	return err

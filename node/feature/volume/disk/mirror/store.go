@@ -34,10 +34,9 @@ type stored struct {
 	Led uint64 `json:"led,omitempty"`
 	// Restored is the record's Restore from just before its image replaces this one.
 	Restored string `json:"restored,omitempty"`
-	// Summed means that the sums belong to the image. Format 2 does not update them, and drops this field.
+	// Summed means that the sums belong to the image. The records of format 2 lack it.
 	Summed bool `json:"summed,omitempty"`
-	// Journal is the ID of the journal that completes the image and its sums. Summed is false meanwhile, because format
-	// 3 would take the outdated sums for damage.
+	// Journal is the ID of the journal that completes the image and its sums. Summed is false meanwhile.
 	Journal uint64 `json:"journal,omitempty"`
 	// Suspect means that the image has known damage. Torn means that a copy's image may be ahead of its log.
 	Suspect bool `json:"suspect,omitempty"`

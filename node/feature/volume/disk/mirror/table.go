@@ -16,8 +16,7 @@ import (
 const (
 	tableName = "chunks"
 	// tableMagic includes the version of the layout. A table of another version is dropped, which starts a new run.
-	// Format 2 has the same layout. It gets a new run after a rollback, because storing that run drops stored.Summed.
-	tableMagic, format2Magic = 0x02_6b6e756863_6970, 0x01_6b6e756863_6970
+	tableMagic = 0x02_6b6e756863_6970
 )
 
 // The table is an array of little-endian 64-bit words. These come first.
