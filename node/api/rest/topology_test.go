@@ -2,6 +2,7 @@ package rest_test
 
 import (
 	"context"
+	"net"
 	"net/http"
 	"testing"
 
@@ -52,6 +53,25 @@ func TestChildClusterOlderThanVersion1IsRefused(t *testing.T) {
 	x := tlsCaller(t, c, s, nil, true)
 	for _, format := range []string{"", "4"} {
 		res := x.ask("POST", "/api/v1/clusters/register", "{}", header(api.FormatHeader, format))
+		isProblem(t, res, http.StatusConflict, api.KindConflict, "install.sh")
+	}
+}
+
+// registeredChild admits every child, and closes its session at once.
+type registeredChild struct{ api.Children }
+
+func (registeredChild) Admit(string, auth.Secret) ([]string, error)     { return nil, nil }
+func (registeredChild) Hold(_ context.Context, _ string, conn net.Conn) { _ = conn.Close() }
+
+func TestSessionOfChildClusterOlderThanVersion1IsRefused(t *testing.T) {
+	t.Parallel()
+	c := start(t)
+	c.Service.Hooks.Children = registeredChild{c.Service.Hooks.Children}
+	s, _, _ := c.Serve()
+	child := tlsCaller(t, c, s, nil, false).as("credential")
+	for _, format := range []string{"", "4"} {
+		res := child.ask("GET", "/api/v1/clusters/farm/session", "", header(api.FormatHeader, format),
+			header("Connection", "Upgrade"), header("Upgrade", workload.ClusterProtocol))
 		isProblem(t, res, http.StatusConflict, api.KindConflict, "install.sh")
 	}
 }
