@@ -13,7 +13,7 @@ import (
 )
 
 // backupTimes names the handler that returns a master's loss.Cluster.Backups. Only the leader knows them. A follower asks
-// for them instead of forwarding the whole request, which a leader of the previous release could not answer.
+// for them instead of forwarding the whole request.
 const backupTimes = "backup-times"
 
 func (s *server) sendBackupTimes(_ context.Context, _ json.RawMessage, to io.ReadWriter) error {
