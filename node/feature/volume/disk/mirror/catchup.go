@@ -42,7 +42,8 @@ func (l *link) reconcile(s *session) error {
 		l.d.news.Wait()
 	}
 	l.d.mu.Unlock()
-	for sleep(s.ctx, l.compareAt-machine.Uptime()) {
+	hasImage := l.local == nil // the writer's own log has nothing to compare
+	for hasImage && sleep(s.ctx, l.compareAt-machine.Uptime()) {
 		if err := c.verify(); err != nil {
 			return err
 		}

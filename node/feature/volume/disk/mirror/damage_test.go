@@ -211,6 +211,24 @@ func TestOwnLogCatchesUpAfterALoss(t *testing.T) {
 	c.awaitHistory(a)
 }
 
+// The log would end its session at every request to compare.
+func TestOwnLogIsNotCompared(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, quick, 0, state.Record{Size: mib})
+	c.minute = time.Microsecond // the comparison is due at once
+	c.cycle((*node).shutDown, func() {})
+	a, d := c.nodes["a"], c.writer()
+	sessions := map[*session]bool{}
+	for range 20 {
+		c.fill(d, 0, blockSize)
+		c.awaitHistory(a)
+		d.set(func() { sessions[d.writer.links["a"].session] = true })
+	}
+	if len(sessions) > 1 {
+		t.Errorf("the log had %d sessions, want one", len(sessions))
+	}
+}
+
 func TestDifferenceWithoutSumsKeepsBoth(t *testing.T) {
 	c, a, b, data := filled(t)
 	c.minute, b.damaged = time.Millisecond, true

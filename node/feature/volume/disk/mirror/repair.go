@@ -202,7 +202,7 @@ func (l *link) fetch(offset int64) ([]byte, bool, error) {
 	l.d.mu.Lock()
 	s := l.session
 	inSync := l.behind == 0
-	if s == nil || !s.greeted {
+	if s == nil || !s.greeted || l.local != nil {
 		l.d.mu.Unlock()
 		return nil, false, errors.New("the copy cannot send a chunk")
 	}

@@ -84,7 +84,7 @@ type position struct {
 	// Holds is the copy's ticket, unless its log is in doubt. Compare asks for a catch-up that reads both images.
 	Holds   uint64 `json:"holds,omitempty"`
 	Compare bool   `json:"compare,omitempty"`
-	// Repairs is always set, because a writer of 1.0 reads it.
+	// Repairs is set by every copy, because a writer of 1.0 reads it.
 	Repairs bool `json:"repairs,omitempty"`
 }
 
