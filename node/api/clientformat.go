@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"slices"
 
 	"piccolo.io/piccolo/node/workload"
 )
@@ -27,12 +28,27 @@ func (s *Service) keepsUnknown(ctx context.Context, app workload.App) error {
 		return nil
 	}
 	_, before, _ := s.AppRecords.App(app.Name) // zero for a new app
-	needs := before.WithoutAssigned().Requires()
-	if needs.Format <= max(format, app.Requires().Format) {
+	needs := requiredOfClient(before.WithoutAssigned())
+	if needs.Format <= max(format, requiredOfClient(app).Format) {
 		return nil
 	}
 	return Conflictf("deploy %s: the app uses %s, which this client does not support and would remove",
 		app.Name, needs.Key).
 		WithHint("upgrade the client; to remove the settings on purpose, send the header %s: %d",
 			FormatHeader, needs.Format)
+}
+
+// safeguardFormat is the first format with the settings that protect an app's data and limit its traffic.
+const safeguardFormat = 2
+
+// requiredOfClient returns the format that a client needs to send the app whole. Besides the settings that version 1.0
+// lacks, it counts those that a script without the format header must not remove by omission.
+func requiredOfClient(app workload.App) workload.Requirement {
+	needs := app.Requires()
+	hasSafeguard := func(s workload.Service) bool { return s.Spec.Egress != nil || len(s.Rules) > 0 }
+	guarded := len(app.Protections) > 0 || slices.ContainsFunc(app.Services, hasSafeguard)
+	if guarded && needs.Format < safeguardFormat {
+		return workload.Requirement{Format: safeguardFormat, Key: "copies, backup, egress or rules"}
+	}
+	return needs
 }
