@@ -293,7 +293,8 @@ func (m *Master) SealedPlan(node string) []byte {
 func (m *Master) sealable(node string) bool {
 	n, ok := m.nodes.Get(node)
 	r, reported := m.reports.Get(node)
-	refused := n.Value.Status == topology.StatusTerminating || m.alerts.Has(alertID(nodeTooOld, node))
+	tooOld := n.Value.Format < topology.OldestFormat || m.alerts.Has(alertID(nodeTooOld, node))
+	refused := n.Value.Status == topology.StatusTerminating || tooOld
 	return ok && !refused && reported && len(r.Value.Key) > 0
 }
 
