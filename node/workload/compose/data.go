@@ -184,8 +184,9 @@ func (p *project) protections() {
 	for _, s := range p.app.Services {
 		for _, key := range protectionKeys {
 			if _, ok := p.settings(s.Name)[key]; ok && !used[s.Name+"/"+key] {
-				p.fail("the service has no data that this applies to",
-					"mount a named volume or a directory such as ./data",
+				p.fail("the service mounts no data that this applies to",
+					"mount a named volume or a directory such as ./data; a named volume at the path of "+
+						"the image's VOLUME gets its files",
 					"services", p.written(s.Name), extension, key)
 			}
 		}

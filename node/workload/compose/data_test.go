@@ -86,7 +86,7 @@ func TestInvalidProtectionsAreRefused(t *testing.T) {
 		{"scale: 2", copies, "service a has 2 replicas"},
 		{"deploy: {mode: global}", copies, "service a is global"},
 		{"deploy: {update_config: {order: start-first}}", copies, "start-first"},
-		{copies, "x-piccolo: {floating: true}", "the service has no data that this applies to"},
+		{copies, "x-piccolo: {floating: true}", "the service mounts no data that this applies to"},
 	} {
 		file := "services:\n  a: {image: a, volumes: ['v:/v'], " + c.service + "}\nvolumes:\n  v:\n    {" + c.volume + "}\n"
 		refused(t, compose.Options{Dir: project(t, "compose.yaml", file)}, c.want)

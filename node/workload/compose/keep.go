@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/topology/lean"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // The values of keptproject.ProjectFile.Omitted.
@@ -217,6 +218,9 @@ func (p *project) readText(rel string) (keptproject.ProjectFile, fs.FileInfo) {
 		return f, info
 	}
 	content, err := os.ReadFile(file)
+	if !keptproject.IsText(string(content)) && p.onlyParses(file) {
+		content = textfile.Decode(content)
+	}
 	switch {
 	case err != nil:
 		f.Omitted = omittedUnreadable
@@ -228,6 +232,36 @@ func (p *project) readText(rel string) (keptproject.ProjectFile, fs.FileInfo) {
 		f.Private = info.Mode()&0o004 == 0
 	}
 	return f, info
+}
+
+// onlyParses reports whether a file is a Compose or env file of which no container gets the bytes, so that its encoding
+// does not matter.
+func (p *project) onlyParses(file string) bool {
+	parsed := slices.Concat(p.inputs.envFiles, p.inputs.serviceFiles)
+	for _, s := range p.sources {
+		parsed = append(parsed, s.path)
+	}
+	isFile := func(name string) bool {
+		name, _ = filepath.Abs(name) // empty on error
+		return name == file
+	}
+	if p.compose == nil || !slices.ContainsFunc(parsed, isFile) {
+		return false
+	}
+	for _, config := range p.compose.Configs {
+		if config.File == file {
+			return false
+		}
+	}
+	mountsFile := func(v types.ServiceVolumeConfig) bool {
+		return v.Type == types.VolumeTypeBind && workload.PathWithin(file, v.Source)
+	}
+	for _, s := range p.compose.Services {
+		if slices.ContainsFunc(s.Volumes, mountsFile) {
+			return false
+		}
+	}
+	return true
 }
 
 // add adds an entry unless its path has one. It omits a text that does not fit.

@@ -116,3 +116,18 @@ func TestOneLetterVolumeIsNotAWindowsDrive(t *testing.T) {
 	dir := project(t, "compose.yaml", "services:\n  web:\n    image: a\n    volumes: ['C:\\data:/data']\n")
 	refused(t, compose.Options{Dir: dir}, `compose.yaml:4: services.web.volumes: C:\data is a Windows path`)
 }
+
+// Otherwise a fetched project would lack its Compose file, and take its variables for those of the shell.
+func TestParsedFilesAreKeptInUTF8(t *testing.T) {
+	const file = "services: {web: {image: nginx, environment: [A=$A], volumes: ['./site:/site:ro']}}\n"
+	kept := loadOriginal(t, compose.Options{}, map[string]string{
+		"compose.yaml": utf16(file), ".env": utf16("A=one\n"), "site/page": utf16("text"),
+	}).Project
+	for path, want := range map[string]string{
+		"compose.yaml": file, ".env": "A=one\n", "site/page": "", compose.VariablesFile: "",
+	} {
+		if got := kept.File(path).Text; got != want {
+			t.Errorf("%s is kept as %q, want %q", path, got, want)
+		}
+	}
+}
