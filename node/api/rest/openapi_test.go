@@ -335,8 +335,12 @@ func TestAnswersAreAsDescribed(t *testing.T) {
 	on := func(daemons *nodetest.Cluster) func(exchange) *http.Response {
 		root := socketCaller(t, c, daemons.Master().Options.Socket())
 		return func(x exchange) *http.Response {
+			current := header(api.FormatHeader, strconv.Itoa(topology.Format))
 			if strings.HasSuffix(x.route, "/session") {
-				return root.as("unknown").ask(x.method, x.target, x.body)
+				return root.as("unknown").ask(x.method, x.target, x.body, current)
+			}
+			if strings.HasSuffix(x.route, "/register") {
+				return root.ask(x.method, x.target, x.body, current)
 			}
 			return root.ask(x.method, x.target, x.body)
 		}
