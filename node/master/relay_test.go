@@ -18,6 +18,7 @@ func TestCarriersIncludeTheNodesOfTheSite(t *testing.T) {
 	var ops []store.Op
 	for i := range 2 * maxCarriers {
 		n := topology.Node{ID: fmt.Sprintf("n-%012d", i), Name: fmt.Sprint("board", i), Status: topology.StatusPending}
+		n.Format = topology.Format
 		if i%maxCarriers == 0 {
 			n.Labels = map[string]string{topology.SiteLabel: "barn"}
 		}
