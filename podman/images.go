@@ -629,7 +629,7 @@ const noDropIns = "/proc/self/no-drop-ins"
 // findInFirstFormat is findRegistry for a file with tables such as [registries.insecure], which Podman 4 and 5 read but
 // the library rejects. For any other file it returns the library's error.
 func findInFirstFormat(file, name string, rejection error) (best *sysregistriesv2.Registry, _ error) {
-	var first sysregistriesv2.V1RegistriesConf
+	var first sysregistriesv2.V1RegistriesConf //lint:ignore SA1019 nodes still have files of this format
 	if _, err := toml.DecodeFile(file, &first); err != nil || reflect.ValueOf(first).IsZero() {
 		return nil, rejection
 	}
