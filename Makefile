@@ -15,6 +15,7 @@ SEEDS ?= 1
 FAULTS ?= 0
 OPERATIONS ?= 0
 LOSSES ?= 0
+EDITS ?=
 
 # From 1.21 on, Go downloads the version that go.mod names. An older one would fail with an obscure error about GOFLAGS.
 OLD_GO := $(shell GOFLAGS= GOTOOLCHAIN=local go version 2>/dev/null | grep -owE 'go1\.(1?[0-9]|20)')
@@ -203,11 +204,11 @@ chaos-life: build ## Use a lab cluster as people do, for MINUTES or OPERATIONS=n
 	scripts/deps lab rootfs life
 	go build -ldflags '-s -w' -o bin/chaos ./scripts/chaos
 	bin/chaos -binary bin/piccolo -life -for $(MINUTES)m -operations $(OPERATIONS) -losses $(LOSSES) -seed $(SEED) \
-		$(if $(FROM),-older $$(scripts/lab/build piccolo $(FROM)))
+		-edits '$(EDITS)' $(if $(FROM),-older $$(scripts/lab/build piccolo $(FROM)))
 
-sim: ## Run OPERATIONS of chaos-life on simulated time, for each of SEEDS seeds; SEED=n is the first
+sim: ## Run OPERATIONS of chaos-life on simulated time, for each of SEEDS seeds; SEED=n is the first, EDITS=all runs only edits
 	scripts/sim/kernel/build test -c -vet=off -o bin/sim ./scripts/sim
-	scripts/sim/run $(SEED) $(SEEDS) $(OPERATIONS) $(LOSSES)
+	scripts/sim/run $(SEED) $(SEEDS) $(OPERATIONS) $(LOSSES) '$(EDITS)'
 
 release: ## Build signed tarballs in dist/ for all targets, or for ARCH=arm64, and dist/piccolo for this machine
 	@go run ./scripts/release/build -version '$(VERSION)' -time '$(BUILD_TIME)' -ldflags '$(LDFLAGS)'

@@ -16,8 +16,8 @@ func live(ctx context.Context, o options, c *cluster, r *report) {
 	c.lab.Binary = cmp.Or(o.older, o.binary)
 	r.add("%s", life.Run(ctx, life.Options{
 		Lab: c.lab, Binary: o.binary, Seed: o.seed, Operations: o.operations, Duration: o.time,
-		Losses: o.losses,
-		Note:   r.note, Say: r.say, Violation: r.violation,
+		Losses: o.losses, Edits: o.edits,
+		Note: r.note, Say: r.say, Violation: r.violation,
 		Fault: func(ctx context.Context, random *rand.Rand, hosts []*lab.Host, log func(string, ...any), forecast life.Forecaster) error {
 			n := nemesis{random: random, list: faults(o)}
 			var boards []*board

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"piccolo.io/piccolo/scripts/chaos/life"
 	"piccolo.io/piccolo/scripts/lab"
 )
 
@@ -30,6 +31,7 @@ type options struct {
 	life                     bool
 	faults, operations       int      // end the run instead of time, unless 0
 	losses                   int      // replace the operations, unless 0
+	edits                    []string // replace the operations, unless empty
 	kinds                    []string // empty for all
 }
 
@@ -76,6 +78,7 @@ func parse(args []string, talk io.Writer) (o options, err error) {
 	f.BoolVar(&o.life, "life", false, "run users' operations on generated apps, on four boards with systemd")
 	f.IntVar(&o.operations, "operations", 0, "with -life, run at least this many operations, instead of running for a time")
 	f.IntVar(&o.losses, "losses", 0, "with -life, only compare this many power cuts with their forecasts")
+	edits := f.String("edits", "", "with -life, run only these comma-separated edits, or all")
 	only := f.String("kinds", "", "comma-separated kinds of fault (default all)")
 	f.StringVar(&o.evidence, "evidence", "", "directory for the logs of a failed run (default a new temporary directory)")
 	if err := f.Parse(args); err != nil {
@@ -98,10 +101,15 @@ func parse(args []string, talk io.Writer) (o options, err error) {
 		return o, errors.New("-operations needs -life and must not be negative")
 	case o.losses < 0 || o.losses > 0 && !o.life:
 		return o, errors.New("-losses needs -life and must not be negative")
+	case *edits != "" && (!o.life || o.losses > 0):
+		return o, errors.New("-edits needs -life, and cannot be used with -losses")
 	case o.database && o.older != "":
 		return o, errors.New("-database cannot be used with -older")
 	case o.network != "tap" && o.network != "bridge":
 		return o, fmt.Errorf("-switch: %q is neither tap nor bridge", o.network)
+	}
+	if o.edits, err = life.ParseEdits(*edits); err != nil {
+		return o, fmt.Errorf("-edits: %w", err)
 	}
 	if *only != "" {
 		o.kinds = strings.Split(*only, ",")

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/scripts/sim/kernel"
 	"piccolo.io/piccolo/topology"
@@ -108,6 +109,26 @@ func (b *board) killDaemon() {
 	b.Kill()
 }
 
+func (b *board) stopContainers() {
+	for _, c := range b.Podman.Containers() {
+		if c.PID != 0 {
+			b.Podman.Exit(c.PID, 0)
+		}
+	}
+}
+
+// setupOptions returns the options for a reset or a join, which must leave the real machine's network alone.
+func (b *board) setupOptions() config.Options {
+	o := b.Options
+	o.Tunnel = nil
+	return o
+}
+
+// volumeDir returns the directory with the files of a Podman volume.
+func (b *board) volumeDir(name string) string {
+	return filepath.Join(b.Options.PodmanRoot, "volumes", name, "_data")
+}
+
 func (b *board) powerOff() {
 	b.unplug()
 	b.daemon.Kill()
@@ -137,11 +158,7 @@ func (b *board) launch(command []string, _ *os.File) error {
 		go b.system.Do(func() {
 			time.Sleep(kernel.Between(100*time.Millisecond, time.Second))
 			b.stopDaemon()
-			for _, c := range b.Podman.Containers() {
-				if c.PID != 0 {
-					b.Podman.Exit(c.PID, 0)
-				}
-			}
+			b.stopContainers()
 			b.powerOff()
 			time.Sleep(kernel.Between(5*time.Second, 40*time.Second))
 			b.boot()

@@ -17,11 +17,15 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/cli"
 	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/scripts/chaos/life"
+	"piccolo.io/piccolo/scripts/chaos/witness"
 	"piccolo.io/piccolo/scripts/sim/kernel"
+	"piccolo.io/piccolo/topology"
 )
 
 // cluster implements life.Site.
@@ -32,6 +36,7 @@ type cluster struct {
 	nodes      *nodetest.Cluster
 	boards     []*board
 	violations atomic.Int64
+	witnesses  witness.Panel
 }
 
 func (c *cluster) start() {
@@ -139,6 +144,41 @@ func (c *cluster) CutPower(name string) (func() error, error) {
 	b := c.board(name)
 	b.powerOff()
 	return func() error { b.boot(); return nil }, nil
+}
+
+func (c *cluster) CutOff(name string) (func() error, error) {
+	b := c.board(name)
+	b.cutFrom(c.boards)
+	return func() error { b.heal(); return nil }, nil
+}
+
+// Leave resets the board instead, because a daemon that leaves would remove the cluster network from the real machine.
+func (c *cluster) Leave(name string) (err error) {
+	b := c.board(name)
+	b.stopDaemon()
+	b.stopContainers()
+	b.system.Do(func() { err = setup.Reset(c.t.Context(), b.setupOptions()) })
+	return err
+}
+
+// Join asks the first board, which must be a master.
+func (c *cluster) Join(name string) error {
+	b := c.board(name)
+	token, err := c.boards[0].API().CreateToken(c.t.Context(), api.TokenRequest{Role: topology.RoleSub})
+	if err != nil {
+		return err
+	}
+	o := c.nodes.JoinOptions(b.Node)
+	o.Options = b.setupOptions()
+	o.Token = token.Token
+	var joined setup.JoinResult
+	b.system.Do(func() { joined, err = setup.Join(c.t.Context(), o) })
+	if err != nil {
+		return err
+	}
+	b.ID = joined.NodeID
+	b.startDaemon()
+	return nil
 }
 
 // StepClocks also moves the laptop's clock.

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"math/rand/v2"
 	"net/http"
@@ -59,6 +60,9 @@ func (b *board) servePodman(op string, w http.ResponseWriter, r *http.Request, s
 		}
 	}
 	before := b.running(id)
+	if op == podmantest.OpStop && before != nil {
+		before.terminate()
+	}
 	serve()
 	if op == podmantest.OpStart && before == nil {
 		b.started(id)
@@ -82,13 +86,17 @@ func (b *board) pull(ctx context.Context, ref string) (pulled podman.Image, err 
 	defer files.Close()
 	release, err := fileIn(files, "release")
 	id, idErr := image.ConfigName()
-	if err := cmp.Or(err, idErr, ctx.Err()); err != nil {
+	config, configErr := image.ConfigFile()
+	if err := cmp.Or(err, idErr, configErr, ctx.Err()); err != nil {
 		return pulled, err
 	}
 	time.Sleep(kernel.Between(100*time.Millisecond, 2*time.Second))
 	b.releases.Store(id.Hex, release)
 	digest := must(image.Digest()).String()
-	return b.Podman.PutImage(podman.Image{ID: id.Hex, Names: []string{ref}, Digest: digest, Digests: []string{parsed.Context().Name() + "@" + digest}}), nil
+	return b.Podman.PutImage(podman.Image{
+		ID: id.Hex, Names: []string{ref}, Digest: digest, Digests: []string{parsed.Context().Name() + "@" + digest},
+		Volumes: slices.Sorted(maps.Keys(config.Config.Volumes)),
+	}), nil
 }
 
 // fileIn returns a file of a tar archive, or io.EOF.
@@ -103,7 +111,8 @@ func fileIn(archive io.Reader, name string) (string, error) {
 	}
 }
 
-// service is one run of a container. It behaves as life's service.sh, with one row per line of the file db.
+// service is one run of a container. It behaves as life's service.sh, with one row per line of the file db, or
+// as journal.sh.
 type service struct {
 	podman.Container
 	on                    *board
@@ -112,6 +121,7 @@ type service struct {
 	data                  *os.Root // like a mount, it follows a renamed directory
 	needsDatabase, broken bool
 	serves                time.Time
+	writers               []*writer
 }
 
 func (s *service) String() string { return fmt.Sprintf("%s %s (%s)", s.on.Name, s.Name, s.version) }
@@ -139,19 +149,23 @@ func (b *board) started(id string) {
 	s := &service{Container: all[i], on: b, app: all[i].Labels[workload.LabelApp], name: all[i].Labels[workload.LabelService]}
 	paths := map[string]string{}
 	for target, volume := range s.VolumeAt {
-		paths[target] = filepath.Join(b.Options.PodmanRoot, "volumes", volume, "_data")
+		paths[target] = b.volumeDir(volume)
 	}
 	for _, m := range spec.Mounts {
 		paths[m.Destination] = m.Source
 	}
 	release, _ := b.releases.Load(s.ImageID)
-	secret, err := os.ReadFile(paths["/run/secrets/password"])
-	if err == nil && s.name == "db" {
+	s.serves = time.Now().Add(kernel.Between(100*time.Millisecond, 2*time.Second))
+	var secret []byte
+	var err error
+	if spec.Env["JOURNAL"] != "" {
+		err = s.startJournal(spec.Env, paths)
+	} else if secret, err = os.ReadFile(paths["/run/secrets/password"]); err == nil && s.name == "db" {
 		s.data, err = os.OpenRoot(paths["/data"])
 	}
 	s.version = fmt.Sprintf("%s %s %s", release, spec.Env["CONFIG"], secret)
 	s.needsDatabase = strings.Contains(strings.Join(spec.HealthConfig.Test, " "), "//db:")
-	s.broken, s.serves = err != nil || strings.Contains(s.version, "bad"), time.Now().Add(kernel.Between(100*time.Millisecond, 2*time.Second))
+	s.broken = err != nil || strings.Contains(s.version, "bad")
 	note("    %s starts", s)
 	if err != nil && s.name != "job" {
 		note("    %s lacks a mount, so it exits: %v", s, err) // Podman would refuse the start
@@ -201,18 +215,14 @@ func (c *cluster) Ask(app string, port int, query string) (string, error) {
 	case "note":
 		note, err := s.data.ReadFile("note")
 		return string(note), err
-	}
-	db, err := s.data.OpenFile("db", os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o644)
-	if err != nil {
-		return "", err
-	}
-	defer db.Close()
-	if query == "rows" {
-		rows, err := io.ReadAll(db)
+	case "rows":
+		rows, err := s.data.ReadFile("db")
+		if errors.Is(err, fs.ErrNotExist) {
+			return "", nil
+		}
 		return string(rows), err
 	}
-	_, err = db.WriteString(query + "\n")
-	return "", err
+	return "", appendTo(s.data, "db", query+"\n")
 }
 
 func (*cluster) Rows(archive string) (string, error) {

@@ -3,11 +3,13 @@
 package sim
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -35,6 +37,7 @@ var (
 	seed       = flag.Uint64("seed", 1, "seed of the operations, faults and delays")
 	operations = flag.Int("operations", 200, "end after the round with this many operations")
 	losses     = flag.Int("losses", 0, "only compare this many power cuts with their forecasts")
+	edits      = flag.String("edits", "", "run only these comma-separated edits, or all")
 	profile    = flag.String("profile", "", "file for a CPU profile")
 )
 
@@ -57,6 +60,10 @@ func writeFile(path string, content []byte, mode os.FileMode) {
 // TestLife prints the timeline and the daemons' logs. It exits the process, because libraries leave goroutines in the bubble.
 // The caller provides an empty TMPDIR, and removes it.
 func TestLife(t *testing.T) {
+	selected, err := life.ParseEdits(*edits)
+	if err != nil || selected != nil && *losses > 0 {
+		t.Fatalf("invalid -edits: %v", cmp.Or(err, errors.New("it cannot be used with -losses")))
+	}
 	dir := os.TempDir()
 	t.Setenv("SSL_CERT_FILE", dir+"/users/crt")
 	t.Setenv("SSL_CERT_DIR", dir+"/none")
@@ -76,7 +83,7 @@ func TestLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2027, 1, 4, 12, 0, 0, 0, time.UTC)))
 		c := &cluster{t: t, dir: dir, laptop: kernel.NewHost(netip.MustParseAddr(life.LaptopAddress), dir+"/laptop")}
-		c.laptop.NewProcess(dir).Do(c.live)
+		c.laptop.NewProcess(dir).Do(func() { c.live(selected) })
 		exit <- int(min(c.violations.Load(), 1))
 		<-exit
 	})
@@ -109,7 +116,7 @@ func (c *cluster) violation(promise, format string, args ...any) {
 	note("VIOLATION of %q: %s", promise, fmt.Sprintf(format, args...))
 }
 
-func (c *cluster) live() {
+func (c *cluster) live(edits []string) {
 	go func() {
 		for range time.Tick(time.Second) {
 			ticks.Add(1)
@@ -122,9 +129,10 @@ func (c *cluster) live() {
 	c.start()
 	init := c.nodes.Init
 	note("RESULT %s", life.Run(c.t.Context(), life.Options{
-		Seed: *seed, Operations: *operations, Losses: *losses, Note: note, Say: note, Violation: c.violation,
+		Seed: *seed, Operations: *operations, Losses: *losses, Edits: edits, Note: note, Say: note, Violation: c.violation,
 		Simulation: life.Simulation{
 			Site: c, Dir: users, API: init.API, AdminToken: string(must(os.ReadFile(init.AdminToken))), RecoveryKey: string(must(os.ReadFile(init.RecoveryKey))),
+			Witnesses: &c.witnesses,
 		},
 	}))
 	if c.t.Failed() {

@@ -55,7 +55,7 @@ func (a *app) findRows() {
 			fail(greenIsTrue, "status does not name the old copy %s", ref)
 		} else if a.oneIn(2) {
 			a.begin("restore an old copy")
-			a.piccolo("volume restore %s --yes", ref)
+			a.piccolo("volume restore %s --yes%s", ref, a.ignoreNewer())
 			if lost := missing(present(rows, lastRows), a.answer(a.Port, "rows")); len(lost) > 0 {
 				fail(dataStays, "the restored copy lacks %d of its rows", len(lost))
 			}

@@ -67,6 +67,8 @@ type app struct {
 	hasHostPath bool
 	// mayAlert excuses the alerts about a failed update.
 	mayAlert atomic.Bool
+	// leftRows excuses the alert about unsaved writes, once a restore or a removal has left rows in an unused version.
+	leftRows atomic.Bool
 	// resting is set while the user leaves the app alone, so that a forecast for it must come true.
 	resting atomic.Bool
 	// retired is set after a violation, because the model no longer applies.
@@ -139,7 +141,7 @@ func (a *app) edited() file {
 	return f
 }
 
-// save writes and commits the Compose file, and returns the command that deploys it.
+// save writes and commits the Compose file, and returns the command that deploys it, even over a rollback or a scale.
 func (a *app) save(f file) string {
 	var text strings.Builder
 	require(harness, composeFile.Execute(&text, struct {
@@ -152,13 +154,13 @@ func (a *app) save(f file) string {
 	}
 	a.log("# compose.yaml: %+v", f)
 	if a.HasNote && a.noteMayBeRestored {
-		return "deploy --overwrite-files=data/note"
+		return "deploy --yes --overwrite-files=data/note"
 	}
 	if !a.Git {
-		return "deploy"
+		return "deploy --yes"
 	}
 	must(shell(a.ctx, filepath.Join(a.dir, a.name), "git init -q; git add -A; git -c user.name=ci -c user.email=ci@example.org commit -qm change"))
-	return fmt.Sprintf("deploy -p %s --from https://%s/git/%[1]s/main.tar.gz --every 24h --trusted=%[3]t", a.name, forgeAddress, a.Storage == bindMount)
+	return fmt.Sprintf("deploy --yes -p %s --from https://%s/git/%[1]s/main.tar.gz --every 24h --trusted=%[3]t", a.name, forgeAddress, a.Storage == bindMount)
 }
 
 // deploy deploys a file that works.

@@ -222,6 +222,9 @@ func (a *app) awaitSilence() {
 }
 
 func (a *app) redeploy() {
+	if !hasData(a) {
+		a.leftRows.Store(true)
+	}
 	a.run("app rm %s --yes", a.name).expect(0, exitNotFound)
 	if a.oneIn(2) {
 		a.awaitSilence()
@@ -258,7 +261,8 @@ func (a *app) restore(save func(), flags string, exact bool) {
 	rows := a.acknowledged()
 	save()
 	later := a.mustAddRow(greenIsTrue)
-	a.restored(a.run("volume restore %s/data %s --yes", a.name, flags))
+	a.leftRows.Store(true)
+	a.restored(a.run("volume restore %s/data %s --yes%s", a.name, flags, a.ignoreNewer()))
 	a.keepOnly(rows)
 	a.isRunning()
 	if exact && len(missing([]int{later}, a.answer(a.Port, "rows"))) == 0 {

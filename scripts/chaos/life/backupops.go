@@ -1,7 +1,6 @@
 package life
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 )
@@ -31,7 +30,8 @@ func (a *app) recreate() {
 	} else {
 		r.expect(exitFailed)
 	}
-	a.restored(a.run("%s --deleted", restore))
+	a.leftRows.Store(true)
+	a.restored(a.run("%s --deleted%s", restore, a.ignoreNewer()))
 	a.keepOnly(rows)
 	a.check()
 	a.backUp()
@@ -44,13 +44,10 @@ func (a *app) deleteWithData() {
 	a.run("app rm %s --yes", a.name).expect(0, exitNotFound)
 	require(operationEnd, poll(a.ctx, settleLimit, "the data is deleted", func() (err error) {
 		for _, v := range read[[]volume](a.world, "volumes/copies") {
-			name := cmp.Or(v.Name, v.Path)
-			if v.App == a.name {
-				name = v.App + "/" + v.Volume
-			} else if !slices.ContainsFunc(own, func(o volume) bool { return o.Name == v.Name }) {
-				continue
+			wasOwn := slices.ContainsFunc(own, func(o volume) bool { return o.Name == v.Name })
+			if v.App == a.name || wasOwn {
+				err = fmt.Errorf("%s is left: %s", v.ref(), a.command(admin, 0, "volume rm --yes "+v.ref()).out)
 			}
-			err = fmt.Errorf("%s is left: %s", name, a.command(admin, 0, "volume rm --yes "+name).out)
 		}
 		return err
 	}))

@@ -1,6 +1,7 @@
 package life
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -32,6 +33,14 @@ type volume struct {
 	Old                     bool
 	Replaced                []string
 	Disk                    *struct{ State, Problem, Cause string }
+}
+
+// ref returns the entry's name on the command line.
+func (v volume) ref() string {
+	if v.App != "" {
+		return v.App + "/" + v.Volume
+	}
+	return cmp.Or(v.Name, v.Path)
 }
 
 func (a *app) detail() api.AppDetail { return read[api.AppDetail](a.world, "apps/"+a.name) }
@@ -89,9 +98,12 @@ func (a *app) isRunning() {
 }
 
 // atRest waits until a revision after the given one has succeeded or was rolled back, and all instances are ready.
-func (a *app) atRest(after int) (d api.AppDetail) {
-	require(operationEnd, poll(a.ctx, settleLimit, "the app is at rest", func() error {
-		d = a.detail()
+func (a *app) atRest(after int) api.AppDetail { return a.appAtRest(a.name, after) }
+
+// appAtRest is atRest for the app of that name.
+func (w *world) appAtRest(name string, after int) (d api.AppDetail) {
+	require(operationEnd, poll(w.ctx, settleLimit, "the app is at rest", func() error {
+		d = read[api.AppDetail](w, "apps/"+name)
 		if d.Revision <= after || d.State != workload.AppRunning && d.State != workload.AppRolledBack {
 			return fmt.Errorf("revision %d is %s: %s", d.Revision, d.State, d.Reason)
 		}
@@ -190,7 +202,8 @@ func (w *world) falseAlerts() []workload.Alert {
 			a := found.(*app)
 			ofUpdate := slices.Contains([]string{"UpdateFailed", "UpdateAvailable", "OutdatedFile"}, al.Kind) ||
 				al.Kind == "RuleFailed" && !strings.Contains(al.ID, a.name+":job")
-			return a.retired.Load() || a.mayAlert.Load() && ofUpdate
+			ofLeftRows := a.leftRows.Load() && isAboutUnsavedWrites(al)
+			return a.retired.Load() || a.mayAlert.Load() && ofUpdate || ofLeftRows
 		}
 		// The boards share this machine's load and kernel.
 		return al.Severity == workload.SeverityInfo || al.Kind == "DegradedLink" || strings.HasPrefix(al.Kind, "Readiness/") && !strings.Contains(al.Kind, "disk")

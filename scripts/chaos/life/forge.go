@@ -136,11 +136,13 @@ func (f *forge) readLayers(archive string) error {
 }
 
 // publish points a tag at a new image whose service reports the release. It returns the digest of a layer that only this
-// image has.
-func (f *forge) publish(ctx context.Context, tag, release string, postgres bool) (string, error) {
+// image has. The image declares the volumes with VOLUME.
+func (f *forge) publish(ctx context.Context, tag, release string, postgres bool, volumes ...string) (string, error) {
 	var files bytes.Buffer
 	w := tar.NewWriter(&files)
-	for _, file := range [][2]string{{"www/cgi-bin/app", serviceScript}, {"www/index.html", tag}, {"release", release}} {
+	for _, file := range [][2]string{
+		{"www/cgi-bin/app", serviceScript}, {"www/index.html", tag}, {"release", release}, {"journal", journalScript},
+	} {
 		_ = w.WriteHeader(&tar.Header{Name: file[0], Mode: 0o755, Size: int64(len(file[1]))}) // Close reports the error
 		_, _ = io.WriteString(w, file[1])
 	}
@@ -151,9 +153,13 @@ func (f *forge) publish(ctx context.Context, tag, release string, postgres bool)
 	if postgres {
 		base = f.full
 	}
+	declared := map[string]struct{}{}
+	for _, path := range volumes {
+		declared[path] = struct{}{}
+	}
 	image, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{
 		OS: "linux", Architecture: runtime.GOARCH, RootFS: v1.RootFS{Type: "layers"},
-		Config: v1.Config{Env: []string{"PATH=/usr/lib/postgresql/17/bin:/usr/bin"}},
+		Config: v1.Config{Env: []string{"PATH=/usr/lib/postgresql/17/bin:/usr/bin"}, Volumes: declared},
 	})
 	if err == nil {
 		image, err = mutate.AppendLayers(mutate.ConfigMediaType(mutate.MediaType(image, types.OCIManifestSchema1), types.OCIConfigJSON), base, top)

@@ -147,3 +147,27 @@ func (s labSite) Running(board string) ([]string, error) {
 func (s labSite) CutPower(board string) (func() error, error) {
 	return func() error { return s.Lab.Do(s.ctx, "start", board) }, s.Lab.Do(s.ctx, "power-cut", board)
 }
+
+func (s labSite) CutOff(board string) (func() error, error) {
+	others := slices.DeleteFunc(s.Boards(), func(other string) bool { return other == board })
+	return func() error { return s.Lab.Do(s.ctx, "heal") }, s.Lab.Do(s.ctx, "cut", board, strings.Join(others, ","))
+}
+
+func (s labSite) Leave(board string) error {
+	return s.Lab.Do(s.ctx, "exec", board, "--", "piccolo", "leave", "--yes")
+}
+
+func (s labSite) Join(board string) (err error) {
+	if s.Lab.Tokens, err = s.boards()[0].JoinTokens(s.ctx); err != nil {
+		return err
+	}
+	return s.Lab.Join(s.ctx, s.host(board), topology.RoleSub)
+}
+
+func (s labSite) ReadData(board, place, file string) (string, error) {
+	if !filepath.IsAbs(place) {
+		place = filepath.Join("/var/lib/containers/storage/volumes", place, "_data")
+	}
+	const script = `[ ! -e "$0" ] || cat "$0"`
+	return s.Lab.Run(s.ctx, strings.NewReader(""), "exec", board, "--", "sh", "-c", script, filepath.Join(place, file))
+}

@@ -1,7 +1,6 @@
 package life
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"piccolo.io/piccolo/scripts/chaos/witness"
 	"piccolo.io/piccolo/scripts/lab"
 )
 
@@ -36,6 +36,9 @@ type Options struct {
 	Duration   time.Duration
 	// Losses, unless it is 0, replaces the operations by this many power cuts. The cluster then has 1 + Seed%3 masters.
 	Losses int
+	// Edits, unless it is empty, replaces the operations by these edits of journals; see ParseEdits. Otherwise the last third
+	// of the run consists of all edits.
+	Edits []string
 	// Fault injects a fault on one of the lab's boards, logs it, and ends it.
 	Fault func(ctx context.Context, random *rand.Rand, boards []*lab.Host, log func(string, ...any), f Forecaster) error
 	// Note adds to the timeline, and Say also prints.
@@ -55,6 +58,10 @@ type world struct {
 	apps   []*app
 	byName sync.Map     // all apps of the run
 	active atomic.Value // the []*lab.Host in the cluster, in a lab
+	// journals has one journal for each kind of data. journalsMade also counts those that were replaced.
+	journals     []*journal
+	journalsMade int
+	witnesses    *witness.Panel
 	// disturbed is set while services may stop or move, and alerting while alerts have a cause.
 	disturbed, alerting atomic.Bool
 	// calm is closed when the operation on the cluster has ended. It is nil unless all operations overlap a disturbance.
@@ -87,7 +94,9 @@ func Run(ctx context.Context, o Options) string {
 	}
 	defer os.RemoveAll(w.dir)
 	w.admin = user{world: w, name: "cluster", random: rand.New(rand.NewPCG(o.Seed, 0))}
-	w.apps = make([]*app, appCount)
+	if len(o.Edits) == 0 {
+		w.apps = make([]*app, appCount)
+	}
 	w.masterCount = masters
 	if o.Losses > 0 {
 		w.apps = []*app{w.newApp(1), w.newApp(2), w.newApp(4)} // one for each kind of storage
@@ -115,9 +124,29 @@ func Run(ctx context.Context, o Options) string {
 	return summary
 }
 
-// live runs rounds until the run has its operations or, if it has no such limit, until the end.
+// live uses the apps for two thirds of the run, and edits journals for the rest.
 func (w *world) live(end time.Time) {
-	for round := 0; w.total < w.Operations || w.Operations == 0 && time.Now().Before(end); round++ {
+	if len(w.Edits) == 0 {
+		w.useApps(w.Operations-w.Operations/3, end.Add(-w.Duration/3))
+		w.startJournals()
+	}
+	w.editJournals(end)
+	if w.inLab() && w.Operations > 0 && len(w.Edits) == 0 {
+		w.admin.correctClocks()
+	}
+}
+
+// continues reports whether the run has fewer than the operations or, if that is 0, has not reached the end.
+func (w *world) continues(operations int, end time.Time) bool {
+	if operations == 0 {
+		return time.Now().Before(end)
+	}
+	return w.total < operations
+}
+
+// useApps runs rounds of operations, and removes the apps.
+func (w *world) useApps(operations int, end time.Time) {
+	for round := 0; w.continues(operations, end); round++ {
 		if round == 1 && !w.inLab() {
 			w.admin.correctClocks()
 			w.eachApp((*app).check)
@@ -126,9 +155,6 @@ func (w *world) live(end time.Time) {
 		w.Say("%d operations", w.total)
 	}
 	w.removeAll()
-	if w.inLab() && w.Operations > 0 {
-		w.admin.correctClocks()
-	}
 }
 
 func (w *world) start() {
@@ -142,11 +168,18 @@ func (w *world) start() {
 	u.piccolo("backup target add usb /mnt/usb --node %s", w.site.Boards()[0])
 	u.addOperator(stranger)
 	w.createApps()
+	if len(w.Edits) > 0 {
+		if !w.inLab() { // as in a whole run, files that have the real time are then older than those that a service has written
+			u.correctClocks()
+		}
+		w.startJournals()
+	}
 	if w.awaitsUpgrade() {
 		u.begin("upgrade")
 		u.upgrade()
 		w.Lab.Binary = w.Binary
 		w.eachApp((*app).check)
+		w.eachJournal((*journal).check)
 	}
 	w.background.Go(w.watchAlerts)
 }
@@ -379,22 +412,23 @@ func (w *world) watchAlerts() {
 	}
 }
 
-// removeAll removes the apps and their data. Nothing of them may remain on the boards.
+// removeAll removes the apps and their data.
 func (w *world) removeAll() {
-	u := &w.admin
 	w.eachApp(func(a *app) {
 		a.piccolo("app rm %s --yes", a.name)
 		a.piccolo("secret rm %s-password", a.name)
 	})
+	w.apps = nil
+	w.removeData()
+}
+
+// removeData deletes all that `piccolo volume ls` lists. No container, volume or disk may remain on the boards.
+func (w *world) removeData() {
 	deleted := map[string]bool{}
 	for _, v := range read[[]volume](w, "volumes/copies") {
-		name := cmp.Or(v.Name, v.Path)
-		if v.App != "" {
-			name = v.App + "/" + v.Volume
-		}
-		if !deleted[name] {
-			deleted[name] = true
-			u.command(admin, 0, "volume rm --yes "+name).expect(0, exitNotFound)
+		if !deleted[v.ref()] {
+			deleted[v.ref()] = true
+			w.admin.command(admin, 0, "volume rm --yes "+v.ref()).expect(0, exitNotFound)
 		}
 	}
 	for _, board := range w.site.Boards() {

@@ -35,7 +35,7 @@ func (a *app) deployFromClone() {
 	a.save(f)
 	a.log("# data/note is missing, as in a fresh clone")
 	require(harness, os.Remove(filepath.Join(a.dir, a.name, "data", "note")))
-	command := "deploy"
+	command := "deploy --yes"
 	if a.oneIn(2) {
 		command += " --keep-files"
 	}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"piccolo.io/piccolo/scripts/chaos/witness"
 )
 
 // Site is a cluster as the operations see it: a lab or a simulation.
@@ -35,6 +37,13 @@ type Site interface {
 	Running(board string) ([]string, error)
 	// CutPower switches a board off without a shutdown.
 	CutPower(board string) (switchOn func() error, err error)
+	// CutOff separates a board from the other boards, but not from the laptop.
+	CutOff(board string) (reconnect func() error, err error)
+	// Leave stops the containers of a sub that was removed, and deletes its identity. Join adds it again.
+	Leave(board string) error
+	Join(board string) error
+	// ReadData returns a file in a board's directory or Podman volume, or "" if there is none.
+	ReadData(board, place, file string) (string, error)
 	// StepClocks moves the clocks of all boards, and unplugs the boards for the time Disconnection.
 	StepClocks(by time.Duration) error
 }
@@ -56,6 +65,8 @@ type Simulation struct {
 	// API is the master's address.
 	API                     string
 	AdminToken, RecoveryKey string
+	// Witnesses receives the reports of the simulated journals.
+	Witnesses *witness.Panel
 }
 
 func (w *world) inLab() bool { return w.Lab != nil }

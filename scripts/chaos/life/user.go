@@ -36,7 +36,7 @@ const (
 	answerLimit = 30 * time.Second
 )
 
-const exitNotFound, exitFailed, exitUnavailable, exitDenied = 3, 4, 5, 6
+const exitInvalid, exitNotFound, exitFailed, exitUnavailable, exitDenied = 2, 3, 4, 5, 6
 
 // The laptop's logins. Each app also has an operator, under its own name.
 const admin, stranger = "admin", "stranger"
