@@ -9,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/forecast"
+	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/storage"
@@ -25,6 +26,7 @@ func featureCommands() []op.Command {
 		container.Commands(),
 		expected.Commands(),
 		forecast.Commands(),
+		operation.Commands(),
 		rules.Commands(),
 		reboot.Commands(),
 		storage.Commands(),

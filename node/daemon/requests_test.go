@@ -53,7 +53,7 @@ func requests() []request {
 			_, err := c.RestartApp(ctx, app.Name, nil)
 			return err
 		}},
-		{"long", true, false, func(ctx context.Context, c *client.HTTP, app workload.App) error {
+		{"long", true, true, func(ctx context.Context, c *client.HTTP, app workload.App) error {
 			run, err := rules.RunToEnd(ctx, c, rules.Ref{App: app.Name, Service: "web", Name: "restart"})
 			if run.Error != "" {
 				return errors.New(run.Error)

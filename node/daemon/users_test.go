@@ -54,11 +54,12 @@ func TestEveryRouteEnforcesEveryRole(t *testing.T) {
 		"mvoa":  "GET /metrics",
 		"vloa": "GET /updates, GET /rules, GET /forecast, GET /status, GET /nodes, GET /nodes/{id}, GET /nodes/{id}/containers, GET /containers, GET /apps, GET /instances, GET /volumes, GET /network/links, " +
 			"GET /secrets, GET /configs, GET /images, GET /images/{id}, GET /blobs/{digest}/upload, GET /topology, GET /alerts, GET /silences, GET /events, GET /watch, " +
+			"GET /operations, GET /operations/{id}, GET /operations/{id}/wait, " +
 			"GET /volumes/copies, GET /backups/status, GET /backups/targets, GET /health, GET /usage, GET /nodes/{name}/usage, GET /nodes/{name}/usage/services, GET /nodes/{name}/storage, GET /reboots, GET /upgrade, GET /upgrade/keys",
 		"voa": "GET /apps/{app}/rules/{service}/{name}, GET /apps/{app}/signals, GET /apps/{app}/paths, GET /apps/{app}/pulls, " +
 			"GET /apps/{app}/closed-ports, GET /volumes/{volume}/started, " +
 			"GET /volumes/{volume}, GET /backups/archives, GET /apps/{app}, GET /apps/{app}/revisions, GET /apps/{app}/diff, GET /nodes/{id}/plan, GET /nodes/{id}/drain, GET /nodes/{id}/drain/status, GET /apps/{name}/usage, GET /network, GET /addresses, GET /clusters, GET /clusters/{cluster}, GET /cluster-apps, GET /backups",
-		"loa": "GET /configs/{name}, GET /nodes/{id}/containers/{container}/logs, PUT /images, DELETE /silences/{id}, POST /console/deploy",
+		"loa": "GET /configs/{name}, GET /nodes/{id}/containers/{container}/logs, PUT /images, DELETE /silences/{id}, POST /operations/{id}/cancel, POST /console/deploy",
 		"oa": "PUT /apps/{app}, DELETE /apps/{app}, POST /apps/{app}/rollback, POST /apps/{app}/scale, POST /apps/{app}/pull, POST /apps/{app}/restart, POST /apps/{app}/stop, POST /apps/{app}/start, " +
 			"POST /apps/{app}/shown-notes, GET /apps/{app}/unavailable-images, " +
 			"POST /apps/{app}/rules/{service}/{name}/run, PUT /apps/{app}/signals/{name}, GET /apps/{app}/previous-logs, " +

@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/apps"
@@ -63,6 +64,11 @@ type Host struct {
 	// app would have after its deploy. Package volume sets both.
 	DescribeData  func(*loss.Cluster)
 	ExpectedDisks func(workload.App) []loss.Disk
+	// Reauthenticate returns the principal of an earlier request with its present rights, or auth.ErrUnauthenticated if
+	// its key or its user has been removed. Package users sets it.
+	Reauthenticate func(context.Context, auth.Principal) (auth.Principal, error)
+	// Operations belongs to package operation, whose function Of returns it.
+	Operations any
 
 	// These are nil on a sub.
 	master    controlPlane
@@ -94,6 +100,7 @@ func NewHost(s *api.Service, m *master.Master) *Host {
 	h.Forecast = func() (loss.Forecast, error) { return loss.Forecast{}, nil }
 	h.DescribeData = func(*loss.Cluster) {}
 	h.ExpectedDisks = func(workload.App) []loss.Disk { return nil }
+	h.Reauthenticate = func(_ context.Context, p auth.Principal) (auth.Principal, error) { return p, nil }
 	if m != nil {
 		h.master = m
 		h.apps = m.Apps()

@@ -246,7 +246,7 @@ func (v *vault) refuseBadBackups() {
 
 func (v *vault) restoreInPlace() {
 	master := v.Board(1)
-	v.piccolo(master, ok("piccolo-shop-old +board2"), "volume restore shop/db --from nas --as old"+withKey)
+	v.piccolo(master, ok("shop/old +board2"), "volume restore shop/db --from nas --as old"+withKey)
 	v.Board(2).Exec("test", "-s", "/var/lib/containers/storage/volumes/piccolo-shop-old/_data/data/PG_VERSION")
 	v.piccolo(master, fails(4, "already exists"), "volume restore shop/db --as old"+withKey)
 	v.piccolo(master, ok("shop/db +board2"), "volume restore shop/db --yes"+withKey)

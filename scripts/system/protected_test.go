@@ -297,7 +297,7 @@ func TestProtectedVolumeLife(t *testing.T) {
 	m.check("conversion back", false)
 	kept := regexp.MustCompile(`shop/data-\w+`).FindString(m.master.Exec("piccolo", "events"))
 	m.piccolo(m.master, ok(), "volume snapshot "+kept+" last")
-	m.piccolo(m.master, ok("piccolo-shop-old"), "volume restore "+kept+" --snapshot last --as old")
+	m.piccolo(m.master, ok("shop/old"), "volume restore "+kept+" --snapshot last --as old")
 	for _, name := range []string{kept, "piccolo-shop-old"} {
 		m.prints(m.master, "PG_VERSION", "piccolo volume export "+name+" /root/kept.tar; tar tf /root/kept.tar")
 	}

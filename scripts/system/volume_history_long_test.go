@@ -276,7 +276,7 @@ func TestSQLiteHistory(t *testing.T) {
 		b.Exec("sh", "-ec", "rm -rf /root/db; mkdir /root/db; tar -C /root/db -xf /root/db.tar")
 		sound("/root/db")
 	}
-	a.do(ok("piccolo-notes-old"), "volume restore notes/db --snapshot mine --as old")
+	a.do(ok("notes/old"), "volume restore notes/db --snapshot mine --as old")
 	sound("/var/lib/containers/storage/volumes/piccolo-notes-old/_data")
 
 	b.Exec("sh", "-ec", "cd /root; echo imported >schema; tar -cf files.tar schema; head -c 600 files.tar >cut.tar")

@@ -101,7 +101,11 @@ func relay(c call, via http.RoundTripper, rewrite func(*httputil.ProxyRequest), 
 		_ = rc.SetReadDeadline(time.Time{})
 		_ = rc.SetWriteDeadline(time.Time{})
 	}
-	clear(c.w.Header()) // the upstream response has its own headers
+	clear(c.w.Header())                             // the upstream response has its own headers
+	if c.Header.Get("Content-Type") == binaryType { // the response reports progress during the upload
+		_ = http.NewResponseController(c.w).EnableFullDuplex() // HTTP/2 always is
+		skipBody(c.w, c.Request)
+	}
 	ctx, unsent := op.TraceDial(c.Context())
 	p := &httputil.ReverseProxy{
 		Transport: via, Rewrite: rewrite, FlushInterval: -1,

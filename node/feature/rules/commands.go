@@ -3,7 +3,6 @@ package rules
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"fmt"
 	"maps"
 	"slices"
@@ -164,22 +163,6 @@ func runRun(ctx context.Context, c op.Doer, f runFlags) (op.Output, error) {
 		out.Page = []string{"Rule " + f.Rule + ": " + result(run) + "."}
 	}
 	return out, err
-}
-
-// RunToEnd calls Run, and keeps waiting for the result if the leader or the rule's node restarts.
-func RunToEnd(ctx context.Context, c op.Doer, ref Ref) (workload.RuleRun, error) {
-	request := RunRequest{Ref: ref, ID: rand.Text()}
-	began := time.Now().Round(0) // the monotonic clock stops while a laptop sleeps
-	run, first := Run.Call(ctx, c, request)
-	if first == nil || api.Classify(first).NotStarted {
-		return run, first
-	}
-	err := api.Resume(ctx, first, func() (err error) {
-		request.Resume = max(time.Since(began), time.Second)
-		run, err = Run.Call(ctx, c, request)
-		return err
-	})
-	return run, err
 }
 
 type setArguments struct {

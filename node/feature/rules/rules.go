@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/feature/rules/action"
 	"piccolo.io/piccolo/node/feature/rules/board"
 	"piccolo.io/piccolo/node/feature/rules/rebalance"
@@ -69,35 +70,6 @@ var Get = op.Op[Ref, workload.RuleStatus]{
 	Needs: auth.AppsRead, On: Ref.resource, ServedBy: op.Leader,
 }
 
-// RunRequest selects the rule to run.
-type RunRequest struct {
-	Ref
-	// ID is a random text of up to 64 bytes, with which the caller can resume the request after an interruption.
-	ID string `query:"id"`
-	// Resume is the time since the request with this ID was first sent. If it is set, the response is the result of
-	// that request, and no job or command runs a second time.
-	Resume time.Duration `query:"resume"`
-}
-
-func (r RunRequest) check() error {
-	switch {
-	case len(r.ID) > 64:
-		return api.Invalidf("invalid id: must have at most 64 bytes")
-	case r.Resume < 0, r.Resume > 0 && r.ID == "":
-		return api.Invalidf("invalid resume: must be positive, and requires the id of the first request")
-	}
-	return nil
-}
-
-// Run performs a rule's action now, regardless of its trigger, and waits for the result. A run that fails is a
-// successful response with an error field.
-var Run = op.Op[RunRequest, workload.RuleRun]{
-	ID: "runRule", Route: "POST /api/v1/apps/{app}/rules/{service}/{name}/run", Summary: "run a rule",
-	Needs: auth.AppsWrite, On: RunRequest.resource, ServedBy: op.Leader, Flags: op.Long,
-	Check: RunRequest.check,
-	Audit: func(r RunRequest) (string, string) { return "run rule", r.String() },
-}
-
 // stored is the part of a rule's state that outlasts a leader. The zero value has no record.
 type stored struct {
 	// Served is the last due time that was served, in Unix seconds. It applies only to the schedule
@@ -112,7 +84,8 @@ type stored struct {
 
 type server struct {
 	*feature.Host
-	table action.Table
+	operations *operation.Service
+	table      action.Table
 	// rules is keyed by Ref.key, and signals by APP/NAME.
 	rules   *records.Set[stored]
 	signals *records.Set[storedSignal]
@@ -128,7 +101,7 @@ func Serve(h *feature.Host) {
 
 func serve(h *feature.Host) *server {
 	s := &server{
-		Host: h, changed: make(chan struct{}, 1),
+		Host: h, operations: operation.Of(h), changed: make(chan struct{}, 1),
 		rules: feature.Open[stored](h, records.Kind{Prefix: "rules", Tag: "rule", Noun: "rule"}),
 		signals: feature.Open[storedSignal](h, records.Kind{
 			Prefix: "signals",
@@ -144,6 +117,9 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, List, s.list)
 	op.Handle(h.Router, Get, s.get)
 	op.Handle(h.Router, Run, s.run)
+	s.operations.Define(operation.Kind{
+		Name: kindRun, Needs: Run.Needs, Work: operation.WorkOf(s.attemptRun), Redact: storableRun,
+	})
 	op.Handle(h.Router, ListSignals, s.listSignals)
 	op.Handle(h.Router, SetSignal, s.setSignal)
 	// Built-in rules may read any record.
@@ -263,35 +239,4 @@ func (s *server) mayTrigger(
 		}
 	}
 	return nil
-}
-
-func (s *server) run(ctx context.Context, p auth.Principal, request RunRequest) (workload.RuleRun, error) {
-	ref := request.Ref
-	state, _ := s.Status().State(ref.App)
-	named := func(service string, r workload.Rule) bool { return service == ref.Service && r.Name == ref.Name }
-	if err := s.mayTrigger(p, state.App, named); err != nil {
-		return workload.RuleRun{}, err
-	}
-	var do workload.RuleAction
-	if service := state.App.Service(ref.Service); service != nil {
-		for _, r := range slices.Concat(service.Rules, autoscaleRules(service.Autoscale)) {
-			if r.Name == ref.Name {
-				do = r.Do
-			}
-		}
-	}
-	if do.OnNode() {
-		return board.Run(ctx, s.Host, board.Request{Ref: board.Ref(ref), Do: do, ID: request.ID, Age: request.Resume})
-	}
-	// The leader's other actions change nothing if they have already taken effect.
-	cumulative := do == workload.DoRestart || do == workload.DoGrow || do == workload.DoShrink
-	if request.Resume > 0 && cumulative {
-		return workload.RuleRun{}, api.Unavailablef("rule %s was interrupted", ref).OutcomeUnknown().
-			WithHint("run `piccolo app show %s` to see its instances", ref.App)
-	}
-	l, err := s.leading(ctx)
-	if err != nil {
-		return workload.RuleRun{}, err
-	}
-	return l.runNow(ctx, p, ref)
 }

@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/rules/action"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/store"
@@ -51,8 +52,10 @@ func (l *leader) start(ctx context.Context, rules []due) {
 	l.working.Go(func() { _, _ = l.perform(ctx, rules, c) }) // the result is kept in the entries
 }
 
-// runNow runs a rule's action for a user. It serves no due time.
-func (l *leader) runNow(ctx context.Context, p auth.Principal, ref Ref) (workload.RuleRun, error) {
+// runNow runs a rule's action for a user. It serves no due time. The action commits with in its transaction.
+func (l *leader) runNow(
+	ctx context.Context, p auth.Principal, ref Ref, with []records.Write,
+) (workload.RuleRun, error) {
 	l.load()
 	l.mu.Lock()
 	var err error
@@ -77,6 +80,7 @@ func (l *leader) runNow(ctx context.Context, p auth.Principal, ref Ref) (workloa
 	rules := []due{{entry: e, rule: e.rule}}
 	c := l.begin(rules, p.String())
 	c.Manual = true
+	c.Served = with
 	l.mu.Unlock()
 	return l.perform(ctx, rules, c)
 }

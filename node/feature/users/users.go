@@ -92,6 +92,7 @@ func Serve(h *feature.Host) {
 	serveSignOuts(h)
 	h.Hooks.CheckKey = m.checkKey
 	h.Hooks.CheckSession = m.checkSession
+	h.Reauthenticate = m.reauthenticate
 }
 
 // mayGrant allows only root on a master to create or change administrators, so that a stolen token cannot create more.

@@ -73,16 +73,21 @@ func (s *server) removeAnonymous(ctx context.Context, v anonymous.Volume, r Remo
 	return out, s.anonymous.Remove(ctx, v)
 }
 
+// checkAnonymousRestore returns an error unless p may restore an anonymous volume as requested.
+func (s *server) checkAnonymousRestore(p auth.Principal, v anonymous.Volume, r RestoreRequest) error {
+	if r != (RestoreRequest{Volume: r.Volume, ID: r.ID}) {
+		return api.Invalidf("volume %s is anonymous, so it has no backups or history", r.Volume).
+			WithHint("restore it without options")
+	}
+	return cmp.Or(s.Cluster.MayReach(p, v.App), s.checkReachable(v))
+}
+
 // restoreAnonymous gives an old copy, and those that its instance left at the same time, back to the service. The
 // service keeps running until the files are on its node, and its present files become old copies.
 func (s *server) restoreAnonymous(
-	ctx context.Context, p auth.Principal, v anonymous.Volume, r RestoreRequest,
+	ctx context.Context, p auth.Principal, v anonymous.Volume, r RestoreRequest, j *journal,
 ) ([]Restored, error) {
-	if r != (RestoreRequest{Volume: r.Volume}) {
-		return nil, api.Invalidf("volume %s is anonymous, so it has no backups or history", r.Volume).
-			WithHint("restore it without options")
-	}
-	if err := cmp.Or(s.Cluster.MayReach(p, v.App), s.checkReachable(v)); err != nil {
+	if err := s.checkAnonymousRestore(p, v, r); err != nil {
 		return nil, err
 	}
 	if len(v.UsedBy) > 0 {
@@ -103,17 +108,26 @@ func (s *server) restoreAnonymous(
 		return nil, err
 	}
 
-	var out []Restored
+	pending := &replacement{Node: receiver.Node}
 	for i, o := range together {
 		together[i].Slot = workload.SlotName(receiver.App, receiver.Service, receiver.Slot)
-		out = append(out, Restored{Volume: o.Ref(), Node: receiver.NodeName, Time: o.Left})
+		result := Restored{Volume: o.Ref(), Node: receiver.NodeName, Time: o.Left}
+		pending.Parts = append(pending.Parts, replacementPart{Result: result})
 	}
 	to, err := s.Cluster.Node(receiver.Node)
 	if err != nil {
 		return nil, err
 	}
-	passed, err := s.anonymous.Pass(ctx, together, to)
+	passed, err := s.anonymous.PassIf(ctx, together, to, func(arrived []anonymous.Volume) error {
+		for _, o := range arrived {
+			pending.Anonymous = append(pending.Anonymous, o.Name)
+		}
+		return j.decide(ctx, pending)
+	})
 	if err != nil {
+		return nil, err
+	}
+	if err := j.complete(ctx, pending.Parts); err != nil {
 		return nil, err
 	}
 	s.places.AwaitReplaced(ctx, receiver)
@@ -122,7 +136,28 @@ func (s *server) restoreAnonymous(
 			return nil, api.Unavailablef("cannot restore %s: %s", o.Target, now.Problem)
 		}
 	}
-	return out, nil
+	return j.Replaced, nil
+}
+
+// settleAnonymous finds out from a node's reports whether it has given the pending volumes to their service.
+func (s *server) settleAnonymous(ctx context.Context, j *journal) error {
+	r := j.Pending
+	given := func() bool {
+		return slices.ContainsFunc(s.anonymous.All(), func(v anonymous.Volume) bool {
+			return v.Node.ID == r.Node && slices.Contains(r.Anonymous, v.Name) && len(v.UsedBy) > 0
+		})
+	}
+	limited, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	s.places.Await(limited, "waiting for the report of "+r.Parts[0].Result.Node, given)
+	switch {
+	case given():
+		return j.complete(ctx, r.Parts)
+	case !s.reachable(r.Node):
+		return api.Unavailablef("node %s was lost during the restore", r.Parts[0].Result.Node).OutcomeUnknown().
+			WithHint("run `piccolo volume ls` when it has returned")
+	}
+	return j.complete(ctx, nil)
 }
 
 // receivingInstance returns the instance that gets an old copy: the one in the same slot, or else the service's only

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"slices"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
@@ -32,44 +31,6 @@ var Export = op.Op[ExportRequest, op.None]{
 	Needs: auth.ContainersExec, On: func(r ExportRequest) auth.Resource { return OfVolume(r.Volume) }, Flags: op.Long,
 	Audit:      func(r ExportRequest) (string, string) { return "export volume", r.Volume },
 	Repeatable: op.Always[ExportRequest],
-}
-
-// ImportRequest carries an archive.
-type ImportRequest struct {
-	Volume string `json:"-" path:"volume"`
-	// Node is required if the volume has files on several nodes, or on none.
-	Node string `json:"-" query:"node" help:"import into the copy on {NODE}"`
-	// Strip is the number of leading components to remove from each path.
-	Strip int       `json:"-" query:"strip_components" flag:"strip-components" help:"remove {N} leading components from each path, as tar does"`
-	From  io.Reader `json:"-" upload:"binary"`
-}
-
-// Imported is the result of an import.
-type Imported struct {
-	// Node is the name of the node.
-	Node string `json:"node"`
-	// Replaced is the path on that node of the previous contents, if there were any.
-	Replaced string `json:"replaced,omitempty"`
-	// Snapshot has the previous contents of a protected volume.
-	Snapshot string `json:"snapshot,omitempty"`
-}
-
-// Import replaces the contents of a volume with a tar archive, which may be compressed with gzip or zstd. No service
-// may be running with the volume. The previous contents are kept.
-var Import = op.Op[ImportRequest, Imported]{
-	ID:      "importVolume",
-	Route:   "POST /api/v1/volumes/{volume}/import",
-	Summary: "replace a volume's files with a tar archive",
-	Needs:   auth.ContainersExec,
-	On:      func(r ImportRequest) auth.Resource { return OfVolume(r.Volume) },
-	Flags:   op.Long,
-	Audit:   func(r ImportRequest) (string, string) { return "import volume", r.Volume },
-	Check: func(r ImportRequest) error {
-		if r.Strip < 0 {
-			return api.Invalidf("invalid number of components to strip %d: must not be negative", r.Strip)
-		}
-		return nil
-	},
 }
 
 // nodeOf returns the node that the user has named, or else the only one that has the volume.
@@ -121,42 +82,4 @@ func (s *server) export(ctx context.Context, p auth.Principal, r ExportRequest) 
 			WithHint("stop that process, or use --stop to export the files as they are")
 	}
 	return err
-}
-
-func (s *server) importArchive(ctx context.Context, p auth.Principal, r ImportRequest) (out Imported, err error) {
-	v, err := s.find(p, r.Volume)
-	if err != nil {
-		return out, err
-	}
-	if err := s.checkStopped(v); err != nil {
-		return out, err
-	}
-	if v.Protection.Copies != nil {
-		return s.importProtected(ctx, v, r)
-	}
-	// The app may still be stopping, or be started meanwhile.
-	hold, err := s.places.Hold(ctx, "importing its data", v.Data)
-	if err != nil {
-		return out, err
-	}
-	defer hold.Release()
-	n, err := s.nodeOf(v, r.Node)
-	if err != nil {
-		return out, err
-	}
-	nodes := s.places.Nodes(v.Data)
-	if len(nodes) > 0 && !slices.Contains(nodes, n.ID) {
-		return out, api.Conflictf("volume %s is not on node %s", r.Volume, n.Name).
-			WithHint("move it there with `piccolo volume move`")
-	}
-	if err := s.checkPathNotShared(n.ID, v.Place, s.colocated(v)...); err != nil {
-		return out, err
-	}
-	out.Node = n.Name
-	o := transfer.Options{Strip: r.Strip}.Restoring(s.targetRevision(v.App), v.Path)
-	out.Replaced, err = transfer.On(s.Host, n.ID).Import(hold.Context(), v.Place, r.From, o)
-	if err == nil && len(nodes) == 0 && !v.Place.Definition.Floating {
-		err = hold.Set(n.ID, v.Data)
-	}
-	return out, err
 }

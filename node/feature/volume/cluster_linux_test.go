@@ -56,6 +56,8 @@ type cluster struct {
 	t      *testing.T
 	server *server
 	boards map[string]*board // by ID
+	// crashes has capacity 1.
+	crashes chan crash
 }
 
 // board runs real transfers and a real mirror. It replaces what needs root: it reports its plan's instances as running,
@@ -76,8 +78,11 @@ type board struct {
 
 func startShop(t *testing.T, p workload.Protection) *cluster {
 	t.Parallel()
-	c := &cluster{t: t, boards: map[string]*board{}}
-	c.Cluster = featuretest.Start(t, forecast.Serve, func(h *feature.Host) { c.server = serve(h) })
+	c := &cluster{t: t, boards: map[string]*board{}, crashes: make(chan crash, 1)}
+	c.Cluster = featuretest.Start(t, forecast.Serve, func(h *feature.Host) {
+		c.server = serve(h)
+		c.defineCrashingKinds()
+	})
 	for _, n := range []*featuretest.Node{c.Main, c.Join("attic"), c.Join("barn")} {
 		b, fake := &board{Node: n, c: c, volumes: t.TempDir()}, podmantest.NewFake(t, "")
 		b.fake = fake
@@ -241,12 +246,27 @@ func (c *cluster) wantRunning(b *board) {
 
 // move starts to move the volume. The returned function waits for the result.
 func (c *cluster) move(ctx context.Context, to *board) (wait func() error) {
+	return inBackground(ctx, func(ctx context.Context) error {
+		_, err := Move.Run(ctx, c.Service.Router, auth.Admin("anna"), MoveRequest{Volume: ref, Node: to.Name})
+		return err
+	})
+}
+
+// attemptMove is like move, but makes a single attempt, which waits for the function that receives its progress.
+func (c *cluster) attemptMove(ctx context.Context, to *board) (wait func() error) {
+	return inBackground(ctx, func(ctx context.Context) error {
+		plan := movePlan{Volume: ref, Request: MoveRequest{Node: to.Name}}
+		_, err := c.server.attemptMove(ctx, auth.Admin("anna"), plan)
+		return err
+	})
+}
+
+func inBackground(ctx context.Context, do func(context.Context) error) (wait func() error) {
 	ctx, cancel := context.WithTimeout(ctx, 4*runtest.Patience)
 	result := make(chan error, 1)
 	go func() {
 		defer cancel()
-		_, err := Move.Run(ctx, c.Service.Router, auth.Admin("anna"), MoveRequest{Volume: ref, Node: to.Name})
-		result <- err
+		result <- do(ctx)
 	}()
 	return func() error { return <-result }
 }

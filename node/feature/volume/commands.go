@@ -47,7 +47,7 @@ func Commands() []op.Command {
 		Path: "volume move", Args: "VOLUME [NODE]", Usage: "move a volume and its services to another node",
 		Help: "The services stop while their files are copied, and all their volumes move together. " +
 			"The source keeps an old copy until you run `piccolo volume rm --old`. " +
-			"If the move fails or is interrupted, the services start again on the source. " +
+			"If the move fails or you cancel it, the services start again on the source. " +
 			"A volume with copies is copied while its services run, and they stop only to switch.",
 		Examples: []string{"piccolo volume move shop/pgdata board-3"},
 		Action:   op.Custom(runMove),
@@ -183,11 +183,7 @@ func runMove(ctx context.Context, c op.Doer, r struct {
 			return op.Output{}, err
 		}
 	}
-	m, err := Move.Call(ctx, c, r.MoveRequest)
-	if err == nil && m.Starting {
-		m.Starting = false
-		err = continueWaiting(ctx, c, m.Volumes)
-	}
+	m, err := MoveAndWait(ctx, c, r.MoveRequest)
 	return op.Output{Value: m, Text: m.String()}, err
 }
 
@@ -287,42 +283,6 @@ func save(name string, fill func(io.Writer) error) error {
 		return err
 	}
 	return f.CloseAtomicallyReplace()
-}
-
-func runImport(ctx context.Context, c op.Doer, r struct {
-	ImportRequest
-	archiveFile
-}) (op.Output, error) {
-	t := op.TerminalOf(ctx)
-	in := t.In
-	total := int64(0)
-	if r.File != "-" {
-		f, err := os.Open(r.File)
-		if err != nil {
-			return op.Output{}, api.Invalidf("cannot read the archive: %w", err)
-		}
-		defer f.Close()
-		if info, err := f.Stat(); err == nil && info.IsDir() {
-			return op.Output{}, api.Invalidf("%s is a directory", r.File).
-				WithHint("pipe `tar -c -C %s .` to this command, with - as FILE", r.File)
-		} else if err == nil {
-			total = info.Size()
-		}
-		in = f
-	} else if t.InIsTerminal {
-		return op.Output{}, api.Invalidf("refusing to read an archive from a terminal").
-			WithHint("specify a file, or redirect standard input")
-	}
-	r.From = io.TeeReader(in, op.Counting(ctx, "importing "+r.Volume, total, io.Discard))
-	done, err := Import.Call(ctx, c, r.ImportRequest)
-	text := fmt.Sprintf("Imported %s on %s.", r.Volume, done.Node)
-	if done.Replaced != "" {
-		text += fmt.Sprintf(" The previous contents are kept in %s until you run `piccolo volume rm %s --old`.",
-			done.Replaced, r.Volume)
-	} else if done.Snapshot != "" {
-		text += " The previous contents are kept as snapshot " + done.Snapshot + "."
-	}
-	return op.Output{Value: done, Text: text}, err
 }
 
 func runRemove(ctx context.Context, c op.Doer, r struct {

@@ -3,13 +3,14 @@ package volume
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/operation"
+	"piccolo.io/piccolo/node/feature/volume/anonymous"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/workload"
@@ -25,6 +26,8 @@ type MoveRequest struct {
 	Node string `json:"node,omitempty" arg:""`
 	// NoCopy makes the services use whatever the destination has: an older copy, or nothing.
 	NoCopy bool `json:"no_copy,omitempty" flag:"no-copy" help:"use the files that NODE already has, even if they are old or missing"`
+	// ID names the operation. With it, the request can be repeated, and the move continues if the caller disconnects.
+	ID string `json:"-" query:"id"`
 }
 
 // Moved is the result of a move.
@@ -35,13 +38,10 @@ type Moved struct {
 	From  string `json:"from,omitempty"`
 	To    string `json:"to"`
 	Bytes int64  `json:"bytes"`
-	// Starting means that the master could not finish waiting for the services. To continue the wait, request
-	// /api/v1/volumes/{volume}/started.
-	Starting bool `json:"starting,omitempty"`
 }
 
 // Move stops the services of a volume, copies all their volumes to another node and starts them there. The source
-// keeps an old copy. If the move fails or the caller disconnects, the services start again on the source. A move to the
+// keeps an old copy. If the move fails or is canceled, the services start again on the source. A move to the
 // node that has the volume succeeds, and changes nothing.
 var Move = op.Op[MoveRequest, Moved]{
 	ID:         "moveVolume",
@@ -50,7 +50,9 @@ var Move = op.Op[MoveRequest, Moved]{
 	Needs:      auth.AppsWrite,
 	On:         func(r MoveRequest) auth.Resource { return OfVolume(r.Volume) },
 	Flags:      op.Long,
-	Repeatable: func(r MoveRequest) bool { return r.Node != "" },
+	ServedBy:   op.Leader,
+	Repeatable: func(r MoveRequest) bool { return r.ID != "" || r.Node != "" },
+	Check:      func(r MoveRequest) error { return operation.CheckID(r.ID) },
 	Audit: func(r MoveRequest) (string, string) {
 		operation := "move volume to " + topology.Shorten(cmp.Or(r.Node, "another node"))
 		if r.NoCopy {
@@ -60,32 +62,116 @@ var Move = op.Op[MoveRequest, Moved]{
 	},
 }
 
-func (s *server) move(ctx context.Context, p auth.Principal, r MoveRequest) (Moved, error) {
-	named, isAnonymous := s.anonymous.Find(r.Volume)
-	out, err := s.moveData(ctx, p, r)
-	if err != nil {
-		return out, err
+// MoveAndWait calls Move as a new operation.
+func MoveAndWait(ctx context.Context, c op.Doer, r MoveRequest) (m Moved, err error) {
+	err = operation.Call(ctx, c, func(id string) (err error) {
+		r.ID = id
+		m, err = Move.Call(ctx, c, r)
+		return err
+	})
+	return m, err
+}
+
+// movePlan is the stored form of a MoveRequest. The request always names a node.
+type movePlan struct {
+	Volume  string      `json:"volume"`
+	Request MoveRequest `json:"request"`
+}
+
+// moveCheckpoint is stored just before the new location, and again with Arrived after it.
+type moveCheckpoint struct {
+	Result  *Moved `json:"result,omitempty"`
+	Arrived bool   `json:"arrived,omitempty"`
+}
+
+// move serves Move.
+func (s *server) move(ctx context.Context, p auth.Principal, r MoveRequest) (out Moved, err error) {
+	err = s.operations.Do(ctx, p, operation.Request{
+		ID: r.ID, Kind: kindMove, App: OfVolume(r.Volume).App, Options: r,
+		Summary: "move " + r.Volume + " to " + cmp.Or(r.Node, "another node"),
+		Plan:    func() (any, error) { return s.planMove(ctx, p, r) },
+	}, &out)
+	return out, err
+}
+
+// planMove checks a request before its operation is stored, and chooses the destination for all attempts.
+func (s *server) planMove(ctx context.Context, p auth.Principal, r MoveRequest) (movePlan, error) {
+	plan := movePlan{Volume: r.Volume, Request: r}
+	if old, ok := s.oldAnonymous(r.Volume); ok {
+		_, err := s.movedBefore(old, r)
+		return plan, err
 	}
+	v, err := s.findMoving(p, r.Volume)
+	if err != nil {
+		return plan, err
+	}
+	if v.Protection.Copies != nil {
+		d, ok := s.disks.Of(v.Key)
+		if !ok || r.NoCopy {
+			return plan, errPlainOnly(v)
+		}
+		if r.Node == "" {
+			plan.Request.Node, err = s.disks.ChooseMoveTarget(ctx, d)
+		}
+		return plan, err
+	}
+	m := &move{server: s, volumes: s.colocated(v)}
+	if err := m.chooseNodes(p, r); err != nil {
+		return plan, err
+	}
+	plan.Request.Node = m.to.ID
+	return plan, nil
+}
+
+// oldAnonymous returns the anonymous volume with a name, if no instance uses it.
+func (s *server) oldAnonymous(ref string) (anonymous.Volume, bool) {
+	v, ok := s.anonymous.Find(ref)
+	return v, ok && len(v.UsedBy) == 0
+}
+
+// findMoving is like find, but also accepts the name of an anonymous volume.
+func (s *server) findMoving(p auth.Principal, ref string) (place.Volume, error) {
+	if named, ok := s.anonymous.Find(ref); ok {
+		return s.findToMove(p, named)
+	}
+	return s.find(p, ref)
+}
+
+// attemptMove is one attempt of a move.
+func (s *server) attemptMove(ctx context.Context, p auth.Principal, plan movePlan) (*Moved, error) {
+	r := plan.Request
+	r.Volume = plan.Volume
 	var further []place.Volume
-	if isAnonymous {
+	if named, ok := s.anonymous.Find(r.Volume); ok {
 		further = append(further, place.Volume{Data: place.AnonymousOf(named.App, named.Service)})
 	}
-	s.places.AwaitStart(ctx, out.Volumes, further...)
-	if cause := context.Cause(ctx); errors.Is(cause, op.ErrInterrupted) && Move.Repeatable(r) {
-		return out, cause // another master continues the wait
+
+	var state moveCheckpoint
+	if err := operation.Load(ctx, &state); err != nil {
+		return nil, err
 	}
-	out.Starting = ctx.Err() != nil
-	return out, nil
+	if !state.Arrived {
+		out, err := s.moveData(ctx, p, r)
+		if err != nil {
+			return nil, err
+		}
+		if state.Result == nil || out.From != out.To { // otherwise an earlier attempt has moved the data
+			state.Result = &out
+		}
+		state.Arrived = true
+		_ = operation.Commit(ctx, state) // without it, another attempt finds the data on the destination
+	}
+	s.places.ReleaseLeftovers(ctx)
+	s.places.AwaitStart(ctx, state.Result.Volumes, further...)
+	return state.Result, nil
 }
 
 // moveData moves a volume together with those that must stay with it, and does not wait for the services to start.
 func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) (Moved, error) {
-	v, err := s.find(p, r.Volume)
-	if named, isAnonymous := s.anonymous.Find(r.Volume); isAnonymous && len(named.UsedBy) == 0 {
-		return s.movedBefore(named, r)
-	} else if isAnonymous {
-		v, err = s.findToMove(p, named)
+	if old, ok := s.oldAnonymous(r.Volume); ok {
+		return s.movedBefore(old, r)
 	}
+	v, err := s.findMoving(p, r.Volume)
 	if err != nil {
 		return Moved{}, err
 	}
@@ -113,10 +199,13 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 		if err := m.checkNoneAbandoned(); err != nil {
 			return out, err
 		}
+		if err := operation.Commit(ctx, moveCheckpoint{Result: &out}); err != nil {
+			return out, err
+		}
 		return out, lock.Set(m.to.ID, append(m.data(), m.anonymousData(m.volumes, "")...)...)
 	}
 
-	// An interrupted attempt may still be running on another master, and finish at any point of this one.
+	// Another move to the same node may finish at any point of this one.
 	err = m.prepare(ctx, &out)
 	if err == nil && !m.arrived() {
 		err = m.run(ctx, &out)
@@ -406,10 +495,12 @@ func (m *move) run(ctx context.Context, out *Moved) error {
 	if err := hold.Pin(m.from.ID, m.to.ID, m.data()...); err != nil {
 		return err
 	}
-	copyParts := func() error { return cmp.Or(m.copy(hold.Context()), m.checkDestination()) }
 	// A service may have written to an empty anonymous volume while it stopped.
 	cargo, err := m.anonymousCargo(hold.Context(), m.volumes, m.from, m.to, m.needs)
 	if err == nil {
+		cargo.addTo(out)
+		commit := func() error { return operation.Commit(ctx, moveCheckpoint{Result: out}) }
+		copyParts := func() error { return cmp.Or(m.copy(hold.Context(), commit), m.checkDestination()) }
 		err = cargo.carry(hold.Context(), m.to, copyParts)
 	}
 	if err != nil {
@@ -418,7 +509,6 @@ func (m *move) run(ctx context.Context, out *Moved) error {
 		e.Message = fmt.Sprintf("cannot move to %s, so the services stay on %s: %s", m.to.Name, m.from.Name, e.Message)
 		return &e
 	}
-	cargo.addTo(out)
 	return hold.Set(m.to.ID, append(m.data(), m.anonymousData(m.volumes, m.from.ID)...)...)
 }
 
@@ -433,8 +523,8 @@ func (m *move) checkDestination() error {
 	return err
 }
 
-// copy replaces nothing on the destination until all parts have arrived.
-func (m *move) copy(ctx context.Context) error {
+// copy replaces nothing on the destination until all parts have arrived, and commit has succeeded.
+func (m *move) copy(ctx context.Context, commit func() error) error {
 	from := transfer.On(m.Host, m.from.ID)
 	to := transfer.On(m.Host, m.to.ID)
 	var all []*transfer.Staged
@@ -463,6 +553,9 @@ func (m *move) copy(ctx context.Context) error {
 			}
 		}
 	}
+	if err := commit(); err != nil {
+		return err
+	}
 	for _, staged := range all {
 		if _, err := staged.Commit(ctx); err != nil {
 			return err
@@ -473,6 +566,9 @@ func (m *move) copy(ctx context.Context) error {
 
 // undo removes the empty volumes that a failed move has created. Whatever remains is listed as an old copy.
 func (m *move) undo(ctx context.Context) {
+	if operation.HandedOver(ctx) {
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), showTime)
 	defer cancel()
 	to := transfer.On(m.Host, m.to.ID)

@@ -48,7 +48,7 @@ func TestInterruptedMoveLeavesDataOnSource(t *testing.T) {
 
 	var halfway atomic.Bool
 	paused, resume := context.WithCancel(t.Context())
-	wait := c.move(op.WithProgress(t.Context(), func(p op.Progress) {
+	wait := c.attemptMove(op.WithProgress(t.Context(), func(p op.Progress) {
 		if p.Done > int64(len(data)/2) {
 			halfway.Store(true)
 			<-paused.Done()
@@ -79,7 +79,7 @@ func TestInterruptedMoveLeavesDataOnSource(t *testing.T) {
 	}
 	var copying atomic.Bool
 	drained, proceed := context.WithCancel(t.Context())
-	wait = c.move(op.WithProgress(t.Context(), func(p op.Progress) {
+	wait = c.attemptMove(op.WithProgress(t.Context(), func(p op.Progress) {
 		if p.Done > 0 {
 			copying.Store(true)
 			<-drained.Done()
@@ -95,12 +95,6 @@ func TestInterruptedMoveLeavesDataOnSource(t *testing.T) {
 	for range 2 { // a client repeats a move whose answer it has lost
 		c.Must(c.move(t.Context(), to)())
 		wantData(to)
-	}
-
-	stopping, stop := context.WithCancelCause(t.Context())
-	stop(api.Interruptedf("the server is shutting down"))
-	if _, err := c.server.move(stopping, auth.Admin("test"), MoveRequest{Volume: ref, Node: to.Name}); !errors.Is(err, op.ErrInterrupted) {
-		t.Errorf("a master that cannot wait for the services returned %v, want an interruption", err)
 	}
 }
 
@@ -124,7 +118,7 @@ func TestMoveSucceedsIfAnEarlierAttemptOvertakesIt(t *testing.T) {
 	for _, step := range []string{"checking", "stopping"} {
 		var reached atomic.Bool
 		paused, resume := context.WithCancel(t.Context())
-		overtaken := c.move(op.WithProgress(t.Context(), func(p op.Progress) {
+		overtaken := c.attemptMove(op.WithProgress(t.Context(), func(p op.Progress) {
 			if strings.HasPrefix(p.Text, step) {
 				reached.Store(true)
 				<-paused.Done()

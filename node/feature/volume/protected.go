@@ -114,6 +114,11 @@ func (s *server) moveProtected(ctx context.Context, v place.Volume, r MoveReques
 		})
 	})
 	out.To = to.Name
+	if now, _ := s.disks.Of(v.Key); err != nil && ctx.Err() != nil && to.ID != "" {
+		if now.Successor == to.ID || now.Writer == to.ID { // it was too late to call the move off
+			return out, nil
+		}
+	}
 	return out, err
 }
 

@@ -92,22 +92,21 @@ func TestFailoverKeepsAllWrites(t *testing.T) {
 func TestInterruptedProtectedMoveKeepsTheWriter(t *testing.T) {
 	c, writer, target := startProtected(t)
 	data := writer.commit(nil)
-	begin := func(ctx context.Context) (wait func() error) {
-		wait = c.move(ctx, target)
+	untilReleased := func(wait func() error) func() error {
 		c.awaitDisk("being released", func(r disk.Record) bool { return r.Phase == state.Releasing })
 		return wait
 	}
 	writer.busy.Store(true)
 
 	ctx, disconnect := context.WithCancel(t.Context())
-	wait := begin(ctx)
+	wait := untilReleased(c.move(ctx, target))
 	disconnect()
 	if err := wait(); !errors.Is(err, context.Canceled) {
 		t.Fatalf("the canceled move returned %v, want Canceled", err)
 	}
 	c.awaitState("protected", writer)
 
-	wait = begin(t.Context())
+	wait = untilReleased(c.attemptMove(t.Context(), target))
 	target.Lose()
 	c.WantError(wait(), api.KindUnavailable, "the move was called off")
 	c.awaitState("unprotected", writer)

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -15,13 +13,14 @@ import (
 	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/operation"
+	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
-	"piccolo.io/piccolo/topology/textfile"
 )
 
 // RestoreRequest selects volumes and the state to restore.
@@ -46,6 +45,8 @@ type RestoreRequest struct {
 	As string `json:"as,omitempty"`
 	// Node receives data that is on no reachable node. The default is the best node that can run the services.
 	Node string `json:"node,omitempty"`
+	// ID names the operation. With it, the request can be repeated, and the restore continues if the caller disconnects.
+	ID string `json:"-" query:"id"`
 }
 
 // selects reports whether the request is for a volume. The name of an app selects those with copies or backups.
@@ -76,16 +77,15 @@ type Restored struct {
 	Inconsistent string `json:"inconsistent,omitempty"`
 	// Skipped is the reason why the volume was left alone.
 	Skipped string `json:"skipped,omitempty"`
-	// Starting means that the master could not finish waiting for the services. To continue the wait, request
-	// /api/v1/volumes/{volume}/started.
-	Starting bool `json:"starting,omitempty"`
+	// Error is the reason why the volume could not be restored. It appears only in the result of a failed operation.
+	Error string `json:"error,omitempty"`
 }
 
 // Restore replaces volumes with an earlier state. Their services stop meanwhile, and the previous contents are kept.
 var Restore = op.Op[RestoreRequest, []Restored]{
 	ID: "restoreVolumes", Route: "POST /api/v1/restores", Summary: "restore volumes",
 	Needs: auth.AppsWrite, On: func(r RestoreRequest) auth.Resource { return OfVolume(r.Volume + "/") },
-	ServedBy: op.Leader, Flags: op.Long, Repeatable: op.Always[RestoreRequest],
+	ServedBy: op.Leader, Flags: op.Long, Repeatable: func(r RestoreRequest) bool { return r.ID != "" },
 	Audit: func(r RestoreRequest) (string, string) { return r.operation(), cmp.Or(r.Volume, "all") },
 	Check: func(r RestoreRequest) error {
 		switch {
@@ -99,9 +99,9 @@ var Restore = op.Op[RestoreRequest, []Restored]{
 		case r.As != "" && !strings.Contains(r.Volume, "/"):
 			return api.Invalidf("--as requires a single volume, as APP/VOLUME")
 		case r.As != "":
-			return topology.ValidateName(r.As)
+			return cmp.Or(topology.ValidateName(r.As), operation.CheckID(r.ID))
 		}
-		return nil
+		return operation.CheckID(r.ID)
 	},
 }
 
@@ -129,18 +129,50 @@ func (r RestoreRequest) operation() string {
 	return text
 }
 
-// restore serves Restore. It restores the protected volumes by disk, and the plain ones in groups that share a node.
+// restorePlan is the stored form of a RestoreRequest. The request has no key.
+type restorePlan struct {
+	Request RestoreRequest `json:"request"`
+	HasKey  bool           `json:"has_key,omitempty"`
+}
+
+func (r RestoreRequest) withoutKey() restorePlan {
+	plan := restorePlan{Request: r, HasKey: r.Key != ""}
+	plan.Request.Key = ""
+	return plan
+}
+
+// restore serves Restore.
 func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest) ([]Restored, error) {
-	if v, ok := s.anonymous.Find(r.Volume); ok {
-		return s.restoreAnonymous(ctx, p, v, r)
+	summary := "restore " + cmp.Or(r.Volume, "all missing volumes")
+	if r.As != "" {
+		summary += " as " + r.As
 	}
-	var plain, mirrored []place.Volume
+	out := []Restored{}
+	err := s.operations.Do(ctx, p, operation.Request{
+		ID: r.ID, Kind: kindRestore, App: OfVolume(r.Volume + "/").App, Summary: summary, Options: r.withoutKey(),
+		Secret: r.Key,
+		Plan:   func() (any, error) { return s.planRestore(ctx, p, r) },
+	}, &out)
+	return out, err
+}
+
+// planRestore checks a request before its operation is stored.
+func (s *server) planRestore(_ context.Context, p auth.Principal, r RestoreRequest) (restorePlan, error) {
+	if v, ok := s.anonymous.Find(r.Volume); ok {
+		return r.withoutKey(), s.checkAnonymousRestore(p, v, r)
+	}
+	_, _, err := s.selectVolumes(p, r)
+	return r.withoutKey(), err
+}
+
+// selectVolumes returns the volumes that a request is for. It fails unless p may access them all.
+func (s *server) selectVolumes(p auth.Principal, r RestoreRequest) (plain, mirrored []place.Volume, _ error) {
 	for _, v := range s.places.All() {
 		if !r.selects(v) {
 			continue
 		}
 		if err := s.places.Allow(p, v.Data); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if v.Protection.Copies != nil || r.Snapshot != "" {
 			mirrored = append(mirrored, v)
@@ -151,43 +183,144 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 	if len(plain)+len(mirrored) == 0 && !r.All {
 		v, err := s.findAny(p, r.Volume)
 		if err != nil || v.Protection.Copies == nil {
-			return nil, cmp.Or(err, place.NotFound(r.Volume))
+			return nil, nil, cmp.Or(err, place.NotFound(r.Volume))
 		}
 		mirrored = append(mirrored, v)
 	}
+	return plain, mirrored, nil
+}
 
-	out := []Restored{}
-	failures := []error{}
-	if len(mirrored) > 0 {
-		done, err := s.restoreProtected(ctx, r, mirrored)
-		out = append(out, done...)
-		failures = append(failures, err)
+// attemptRestore is one attempt of a restore. It returns a result for every volume, also if some have failed.
+func (s *server) attemptRestore(ctx context.Context, p auth.Principal, plan restorePlan) ([]Restored, error) {
+	r := plan.Request
+	j, err := s.openJournal(ctx)
+	if err != nil {
+		return j.Replaced, err
 	}
-	for len(plain) > 0 { // one group's failure must not keep the other apps down
-		together := s.colocated(plain[0])
-		x := &restore{server: s, RestoreRequest: r, together: together}
-		plain = slices.DeleteFunc(plain, func(v place.Volume) bool {
-			belongs := slices.ContainsFunc(together, func(o place.Volume) bool { return o.Ref() == v.Ref() })
-			if belongs {
-				x.parts = append(x.parts, &restorePart{Volume: v})
-			}
-			return belongs
-		})
-		failures = append(failures, x.run(ctx))
-		out = append(out, x.done...)
+	v, isAnonymous := s.anonymous.Find(r.Volume)
+	if isAnonymous && len(j.Replaced) == 0 {
+		return s.restoreAnonymous(ctx, p, v, r, j)
 	}
-
-	var replaced []string
-	for _, done := range out {
-		if done.Skipped == "" && r.As == "" && volumebackup.Join(failures) == nil {
-			replaced = append(replaced, done.Volume)
+	if !j.Finished && !isAnonymous {
+		if err := s.restoreRemaining(ctx, p, plan, j); err != nil {
+			return j.Replaced, err
 		}
 	}
-	s.places.AwaitStart(ctx, replaced)
-	for i := range out {
-		out[i].Starting = ctx.Err() != nil && slices.Contains(replaced, out[i].Volume)
+
+	s.places.ReleaseLeftovers(ctx)
+	var replaced []string
+	for _, done := range j.Replaced {
+		replaced = append(replaced, done.Volume)
 	}
-	return out, volumebackup.Join(failures)
+	s.places.AwaitStart(ctx, replaced)
+	results := append(append([]Restored{}, j.Replaced...), j.Others...)
+	if j.Problem != nil {
+		return results, j.Problem.Err()
+	}
+	return results, nil
+}
+
+// restoreRemaining restores the volumes that are not in the journal yet: the protected ones by disk, and the plain ones
+// in groups that share a node. The failure of a group goes into the journal, because it must not keep the other apps
+// down. restoreRemaining itself fails only if the attempt cannot continue.
+func (s *server) restoreRemaining(ctx context.Context, p auth.Principal, plan restorePlan, j *journal) error {
+	r := plan.Request
+	plain, mirrored, err := s.selectVolumes(p, r)
+	if err != nil {
+		return err
+	}
+	replaced := func(v place.Volume) bool {
+		d, _ := s.disks.Of(v.Key) // zero for a plain volume
+		onSameDisk := slices.ContainsFunc(d.Volumes, func(o disk.Volume) bool { return j.has(d.App + "/" + o.Name) })
+		return j.has(v.Ref()) || onSameDisk || j.has(v.App+"/"+r.As)
+	}
+	plain = slices.DeleteFunc(plain, replaced)
+	mirrored = slices.DeleteFunc(mirrored, replaced)
+
+	var others []Restored
+	var failures []error
+	for len(plain)+len(mirrored) > 0 {
+		if err := operation.Save(ctx, j); err != nil {
+			return err
+		}
+		if plan.HasKey {
+			if r.Key, err = operation.Secret(ctx, "the recovery key"); err != nil {
+				return err
+			}
+		}
+		var group restoreGroup
+		if len(mirrored) > 0 {
+			group, mirrored = s.nextDisk(r, j, mirrored)
+		} else {
+			group, plain = s.nextNode(r, j, plain)
+		}
+
+		nodes := s.Cluster.Nodes()
+		skipped, err := group.restore(ctx)
+		others = append(others, skipped...)
+		if err == nil {
+			continue
+		}
+		err = s.interruptedIfLost(ctx, nodes, err)
+		if isInterruption(err) || ctx.Err() != nil || j.Pending != nil {
+			return volumebackup.Join(append([]error{err}, failures...))
+		}
+		failures = append(failures, err)
+		for _, ref := range group.refs() {
+			if !j.has(ref) {
+				others = append(others, Restored{Volume: ref, Error: operation.FinalProblem(err).Detail})
+			}
+		}
+	}
+
+	j.Finished = true
+	j.Others = others
+	if err := volumebackup.Join(failures); err != nil {
+		j.Problem = operation.FinalProblem(err)
+	}
+	if len(j.Replaced) == 0 { // there is nothing to wait for, or to guard
+		return nil
+	}
+	return operation.Commit(ctx, j)
+}
+
+// restoreGroup is the restore of volumes that are replaced together. It adds those that it replaces to the journal.
+type restoreGroup interface {
+	restore(context.Context) (skipped []Restored, _ error)
+	// refs names the volumes that were to be replaced.
+	refs() []string
+}
+
+// lossTimeout is how long the masters may need to notice that a node has died.
+const lossTimeout = 3 * time.Second
+
+// interruptedIfLost turns err into an interruption if one of the nodes has been lost since they were listed. A user
+// often starts a restore because a board has just died, and the next attempt then restores its data elsewhere.
+func (s *server) interruptedIfLost(ctx context.Context, before []topology.Node, err error) error {
+	e := api.Classify(err)
+	if e.Kind != api.KindUnavailable || isInterruption(err) {
+		return err
+	}
+	lostSince := func(n topology.Node) bool { return !n.Lost() && !s.reachable(n.ID) }
+	for deadline := time.Now().Add(lossTimeout); !slices.ContainsFunc(before, lostSince); {
+		if time.Now().After(deadline) || !wake.Sleep(ctx, reportPoll) {
+			return err
+		}
+	}
+	return api.Interruptedf("%s", e.Message).WithHint("%s", e.Hint)
+}
+
+// nextNode returns the restore of the first volume and of those that must be on its node, and the other volumes.
+func (s *server) nextNode(r RestoreRequest, j *journal, volumes []place.Volume) (*restore, []place.Volume) {
+	x := &restore{server: s, RestoreRequest: r, journal: j, together: s.colocated(volumes[0])}
+	rest := slices.DeleteFunc(volumes, func(v place.Volume) bool {
+		belongs := slices.ContainsFunc(x.together, func(o place.Volume) bool { return o.Ref() == v.Ref() })
+		if belongs {
+			x.parts = append(x.parts, &restorePart{Volume: v})
+		}
+		return belongs
+	})
+	return x, rest
 }
 
 // recoveryKey parses the request's key.
@@ -210,12 +343,13 @@ func (r RestoreRequest) wanted() (w volumebackup.Wanted, err error) {
 type restore struct {
 	*server
 	RestoreRequest
-	parts []*restorePart
+	journal *journal
+	parts   []*restorePart
 	// together also has the volumes on that node that are not restored.
 	together []place.Volume
 	to       topology.Node
 	files    *unpacker
-	done     []Restored
+	skipped  []Restored
 }
 
 type restorePart struct {
@@ -225,16 +359,26 @@ type restorePart struct {
 	missing bool
 }
 
+func (x *restore) restore(ctx context.Context) ([]Restored, error) {
+	err := x.run(ctx)
+	return x.skipped, err
+}
+
+func (x *restore) refs() (refs []string) {
+	for _, p := range x.parts {
+		if !slices.ContainsFunc(x.skipped, func(r Restored) bool { return r.Volume == p.Ref() }) {
+			refs = append(refs, p.Ref())
+		}
+	}
+	return refs
+}
+
 // run finds and checks the backups while the services still run, and then restores them.
 func (x *restore) run(ctx context.Context) (err error) {
 	if err := x.findMissing(ctx); err != nil || len(x.parts) == 0 {
 		return err
 	}
-	var refs []string
-	for _, p := range x.parts {
-		refs = append(refs, p.Ref())
-	}
-	defer func() { err = volumebackup.Explain(err, "cannot restore %s", strings.Join(refs, ", ")) }()
+	defer func() { err = volumebackup.Explain(err, "cannot restore %s", strings.Join(x.refs(), ", ")) }()
 
 	wanted, err := x.wanted()
 	if err != nil {
@@ -316,12 +460,12 @@ func (x *restore) findMissing(ctx context.Context) error {
 
 		switch {
 		case x.All && !backedUp && p.missing:
-			x.done = append(x.done, Restored{Volume: p.Ref(), Skipped: "its data is missing, and it has no backups"})
+			x.skipped = append(x.skipped, Restored{Volume: p.Ref(), Skipped: "its data is missing, and it has no backups"})
 		case x.All && !backedUp:
 		case err != nil && !p.missing:
 			return volumebackup.Explain(err, "cannot restore %s", p.Ref())
 		case x.All && !p.missing:
-			x.done = append(x.done, Restored{Volume: p.Ref(), Node: n.Name, Skipped: "its data is present"})
+			x.skipped = append(x.skipped, Restored{Volume: p.Ref(), Node: n.Name, Skipped: "its data is present"})
 		default:
 			wanted = append(wanted, p)
 		}
@@ -368,47 +512,51 @@ func (x *restore) restoreAsNew(ctx context.Context) error {
 	stage := func(ctx context.Context, into transfer.Place) (*transfer.Staged, error) {
 		return x.files.stage(ctx, p.source, into)
 	}
-	name, err := x.newVolume(ctx, x.to.ID, p.App, x.As, stage)
-	if err == nil {
-		x.done = append(x.done, x.outcome(name, p))
-	}
-	return err
+	return x.newVolume(ctx, x.journal, x.to.ID, p.App, x.As, x.outcome(p), stage)
 }
 
-// outcome describes a part that was restored into the volume with the given name.
-func (x *restore) outcome(volume string, p *restorePart) Restored {
-	return Restored{Volume: volume, Node: x.to.Name, Time: x.files.time(p.source), Inconsistent: p.source.Inconsistent}
+// outcome describes a part that was restored.
+func (x *restore) outcome(p *restorePart) Restored {
+	return Restored{Volume: p.Ref(), Node: x.to.Name, Time: x.files.time(p.source), Inconsistent: p.source.Inconsistent}
 }
 
-// newVolume creates a plain volume of an app from what stage extracts, and returns its Podman name.
-func (s *server) newVolume(ctx context.Context, node, app, name string,
+// newVolume creates a plain volume of an app from what stage extracts, and adds result to the journal under its name.
+func (s *server) newVolume(ctx context.Context, j *journal, node, app, name string, result Restored,
 	stage func(context.Context, transfer.Place) (*transfer.Staged, error),
-) (string, error) {
+) error {
 	into := transfer.Place{Volume: workload.VolumeName(app, name, workload.Volume{}), App: app}
 	lock, err := s.places.Lock(ctx, into.Volume)
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer lock.Release()
 
-	exists, err := transfer.On(s.Host, node).Exists(ctx, into)
-	if err != nil {
-		return "", err
-	}
-	_, located := s.places.Location(into.Volume)
-	isCopy := func(c VolumeCopy) bool { return c.key == into.Volume }
-	isDefined := func(v place.Volume) bool { return v.Key == into.Volume || v.Ref() == app+"/"+name }
-	if exists || located || slices.ContainsFunc(s.copies(), isCopy) || slices.ContainsFunc(s.places.All(), isDefined) {
-		return "", api.Conflictf("volume %s/%s already exists", app, name).WithHint("choose another name")
+	if !j.Creating {
+		exists, err := transfer.On(s.Host, node).Exists(ctx, into)
+		if err != nil {
+			return err
+		}
+		_, located := s.places.Location(into.Volume)
+		listed := slices.ContainsFunc(s.copies(), func(c VolumeCopy) bool { return c.key == into.Volume })
+		isDefined := func(v place.Volume) bool { return v.Key == into.Volume || v.Ref() == app+"/"+name }
+		if exists || located || listed || slices.ContainsFunc(s.places.All(), isDefined) {
+			return api.Conflictf("volume %s/%s already exists", app, name).WithHint("choose another name")
+		}
+		j.Creating = true
+		if err := operation.Save(ctx, j); err != nil {
+			return err
+		}
 	}
 
 	staged, err := stage(lock.Context(), into)
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer staged.Discard(ctx)
-	if _, err = staged.Commit(lock.Context()); err != nil {
-		return "", err
+	result.Volume = app + "/" + name
+	part := replacementPart{Key: into.Volume, Result: result, staged: staged}
+	if err := s.swapIn(lock, j, &replacement{Node: node, Parts: []replacementPart{part}}); err != nil {
+		return err
 	}
 	// Other commands find the volume only once its node has reported it.
 	for deadline := time.Now().Add(reportTimeout); len(s.copiesOf(into.Volume)) == 0 && time.Now().Before(deadline); {
@@ -416,7 +564,7 @@ func (s *server) newVolume(ctx context.Context, node, app, name string,
 			break
 		}
 	}
-	return into.Volume, nil
+	return nil
 }
 
 const (
@@ -427,36 +575,40 @@ const (
 // nowhere is the location of data whose node is unknown. No node has this ID, so the services wait.
 const nowhere = "-"
 
-// hold keeps the services of all parts from running. Those on a lost node cannot be stopped, but are tied to that node.
-func (x *restore) hold(ctx context.Context) (*place.Hold, error) {
-	m := &move{}
+// holdPlain keeps the services of volumes from running. Those on a lost node cannot be stopped, but are tied to that
+// node.
+func (s *server) holdPlain(ctx context.Context, reason string, volumes []place.Volume) (*place.Hold, error) {
+	m := &move{volumes: volumes}
 	var users []string
-	for _, p := range x.parts {
-		m.volumes = append(m.volumes, p.Volume)
-		users = append(users, x.Users(p.Key)...)
+	for _, v := range volumes {
+		users = append(users, s.Users(v.Key)...)
 	}
-	if len(users) > 0 && !slices.ContainsFunc(users, x.reachable) {
-		return x.places.Lock(ctx, m.keys()...)
+	if len(users) > 0 && !slices.ContainsFunc(users, s.reachable) {
+		return s.places.Lock(ctx, m.keys()...)
 	}
-	return x.places.Hold(ctx, "restoring its data", m.data()...)
+	return s.places.Hold(ctx, reason, m.data()...)
 }
 
-func (x *restore) reachable(id string) bool {
-	n, err := x.Cluster.Node(id)
+func (s *server) reachable(id string) bool {
+	n, err := s.Cluster.Node(id)
 	return err == nil && !n.Lost()
 }
 
 // replaceVolumes stops the services, extracts every backup beside its volume, and then swaps them all in.
 func (x *restore) replaceVolumes(ctx context.Context) error {
-	hold, err := x.hold(ctx)
+	var volumes []place.Volume
+	for _, p := range x.parts {
+		volumes = append(volumes, p.Volume)
+	}
+	hold, err := x.holdPlain(ctx, "restoring its data", volumes)
 	if err != nil {
 		return err
 	}
 	defer hold.Release()
 	ctx = hold.Context()
 
-	var missing []workload.Data
-	for _, p := range x.parts {
+	parts := make([]replacementPart, len(x.parts))
+	for i, p := range x.parts {
 		nodes := append(x.places.Nodes(p.Data), nowhere)
 		if nodes[0] != x.to.ID && x.reachable(nodes[0]) {
 			return api.Interruptedf("volume %s has moved meanwhile, or its node has returned", p.Ref()).
@@ -473,11 +625,10 @@ func (x *restore) replaceVolumes(ctx context.Context) error {
 				n.Name, p.Ref())
 			op.Report(ctx, op.Progress{Text: text})
 		}
-		missing = append(missing, p.Data)
+		parts[i].Locate = true
 	}
 
 	// A path that is inside another one, or is listed twice, is extracted only once.
-	staged := make([]*transfer.Staged, len(x.parts))
 	for i, p := range x.parts {
 		contains := func(o *restorePart) bool {
 			return o.Place.Path != p.Place.Path && within(p.Place.Path, o.Place.Path)
@@ -487,154 +638,20 @@ func (x *restore) replaceVolumes(ctx context.Context) error {
 			continue
 		}
 		p.source.Options = p.source.Options.Restoring(x.targetRevision(p.App), p.Place.Path)
-		if staged[i], err = x.files.stage(ctx, p.source, p.Place); err != nil {
+		if parts[i].staged, err = x.files.stage(ctx, p.source, p.Place); err != nil {
 			return err
 		}
-		defer staged[i].Discard(ctx)
+		defer parts[i].staged.Discard(ctx)
 	}
 
 	if slices.ContainsFunc(x.parts, func(p *restorePart) bool { return slices.Contains(x.Users(p.Key), x.to.ID) }) {
 		return api.Conflictf("a service has started meanwhile").WithHint("try again")
 	}
 	for i, p := range x.parts {
-		done := x.outcome(p.Ref(), p)
-		if staged[i] != nil {
-			if done.Replaced, err = staged[i].Commit(ctx); err != nil {
-				return err
-			}
-		}
-		x.done = append(x.done, done)
-		x.Event(workload.Event{
-			Kind: "VolumeRestored", Node: x.to.Name, App: p.App,
-			Message: fmt.Sprintf("app %s: restored volume %s from its backup of %s",
-				p.App, p.Name, done.Time.Format(time.RFC3339)),
-		})
+		parts[i].Key = p.Key
+		parts[i].Result = x.outcome(p)
+		parts[i].Event = fmt.Sprintf("app %s: restored volume %s from its backup of %s",
+			p.App, p.Name, parts[i].Result.Time.Format(time.RFC3339))
 	}
-	if len(missing) == 0 {
-		return nil
-	}
-	return hold.Set(x.to.ID, missing...)
-}
-
-func restoreCommand() op.Command {
-	return op.Command{
-		Path: "volume restore", Args: "[VOLUME]", Usage: "restore volumes from their backups or their history",
-		Help: "VOLUME is APP/VOLUME, or an app for all its volumes that have backups. " +
-			"The services stop meanwhile, " +
-			"and the previous contents are kept until you run `piccolo volume rm --old`. " +
-			"Data that was on a lost or removed node is restored on another one. " +
-			"--all restores only such data, so it is safe to repeat. " +
-			"Without --key, a protected volume is restored from its history, " +
-			"together with the other volumes on its disk, and its previous state is kept as a snapshot. " +
-			"The old copy of an anonymous volume, as `piccolo volume ls` names it, " +
-			"goes back to its service without any option.",
-		Examples: []string{
-			"piccolo volume restore shop/pgdata --key recovery.key",
-			"piccolo volume restore shop/pgdata --from nas --key recovery.key --at 2026-05-17 --as old",
-			"piccolo volume restore shop/pgdata --at 14:03:20",
-			"piccolo volume restore --all --key recovery.key",
-		},
-		Action: op.Custom(runRestore),
-	}
-}
-
-type restoreFlags struct {
-	Volume   string `arg:""`
-	All      bool   `help:"restore every volume whose data is missing"`
-	From     string `help:"backup {TARGET} to read (default: the volume's)"`
-	Key      string `help:"{FILE} containing the cluster's recovery key"`
-	At       string `help:"restore the newest state from before {TIME}"`
-	Snapshot string `help:"restore snapshot {NAME} of a protected volume"`
-	Deleted  bool   `help:"restore a volume as it was before it was deleted and created again"`
-	As       string `help:"restore into a new volume {NAME}, and leave the original alone"`
-	Node     string `help:"{NODE} for data whose node is gone"`
-	Yes      bool   `help:"do not ask for confirmation"`
-
-	TrustOldKeys bool `flag:"trust-old-keys" help:"accept a backup from before the cluster got new keys"`
-}
-
-func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, err error) {
-	r := RestoreRequest{
-		Volume:       f.Volume,
-		All:          f.All,
-		From:         f.From,
-		Snapshot:     f.Snapshot,
-		Deleted:      f.Deleted,
-		As:           f.As,
-		Node:         f.Node,
-		TrustOldKeys: f.TrustOldKeys,
-	}
-	if r.At, err = volumebackup.ParseTime(f.At, time.Now()); err != nil {
-		return out, err
-	}
-	if f.Key != "" {
-		if r.Key, err = readKey(f.Key); err != nil {
-			return out, err
-		}
-	}
-	if err = Restore.Check(r); err == nil && !r.All && r.As == "" {
-		question := "Stop the services of " + namesOnSameDisk(ctx, c, r.Volume) +
-			" and replace the data with an earlier state?"
-		err = op.TerminalOf(ctx).Confirm(question)
-	}
-	if err != nil {
-		return out, err
-	}
-	done, err := Restore.Call(ctx, c, r)
-	var starting []string
-	for i := range done {
-		if done[i].Starting {
-			starting = append(starting, done[i].Volume)
-			done[i].Starting = false
-		}
-	}
-	if err == nil {
-		err = continueWaiting(ctx, c, starting)
-	}
-
-	out = op.Output{Value: done, Text: "No volumes have backups.", Columns: []string{"VOLUME", "NODE", "RESULT"}}
-	for _, d := range done {
-		result := "restored to its state of " + d.Time.Local().Format(time.DateTime)
-		if d.Skipped != "" {
-			result = "skipped: " + d.Skipped
-		} else if d.Replaced != "" {
-			result += "; the previous contents are kept"
-		} else if d.Snapshot != "" {
-			result += "; the previous state is snapshot " + d.Snapshot
-		}
-		if d.Inconsistent != "" {
-			result += "; the backup is inconsistent, so check the data: " + d.Inconsistent
-		}
-		if d.Recreated {
-			result += "; it was recently created again: use --deleted to restore the deleted volume instead"
-		}
-		out.Rows = append(out.Rows, []any{d.Volume, d.Node, result})
-	}
-	return out, err
-}
-
-// namesOnSameDisk returns a volume's name, together with those of the other volumes on its disk.
-func namesOnSameDisk(ctx context.Context, c op.Doer, ref string) string {
-	list, _ := List.Call(ctx, c, VolumeQuery{}) // the restore reports the error
-	for _, v := range list {
-		if v.Ref() == ref && v.Disk != nil {
-			return v.App + "/" + strings.Join(v.Disk.Volumes, ", "+v.App+"/")
-		}
-	}
-	return ref
-}
-
-// readKey returns the content of a file only if it is a recovery key, so that no other file is sent by mistake.
-func readKey(name string) (string, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return "", api.Invalidf("cannot read the recovery key: %w", err)
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, clusterbackup.MaxKeyFile+1))
-	if err != nil {
-		return "", api.Invalidf("cannot read the recovery key: %w", err)
-	}
-	_, err = clusterbackup.ParseKey(text)
-	return textfile.Decode(string(text)), err
+	return x.swapIn(hold, x.journal, &replacement{Node: x.to.ID, Parts: parts})
 }

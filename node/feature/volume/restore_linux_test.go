@@ -98,13 +98,13 @@ func TestRestoreFromALostNode(t *testing.T) {
 		runtest.Until(t, "the node returns", func() bool { return !on.Record().Lost() })
 		lock.Release()
 	})
-	_, err = Restore.Run(op.WithProgress(t.Context(), func(p op.Progress) {
+	_, err = c.server.attemptRestore(op.WithProgress(t.Context(), func(p op.Progress) {
 		if strings.HasPrefix(p.Text, "waiting for another") {
 			returns()
 		}
-	}), c.Service.Router, auth.Admin("anna"), request)
+	}), auth.Admin("anna"), restorePlan{Request: request})
 	if !errors.Is(err, op.ErrInterrupted) {
-		t.Fatalf("the client would not repeat a restore whose node has returned: %v, want ErrInterrupted", err)
+		t.Fatalf("the leader would not repeat a restore whose node has returned: %v, want ErrInterrupted", err)
 	}
 	on.Lose()
 	c.Skip(time.Minute)

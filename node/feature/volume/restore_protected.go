@@ -7,63 +7,40 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	diskserver "piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/feature/volume/history"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
-	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/topology"
 )
 
-// restoreProtected restores volumes that have copies, one disk at a time.
-func (s *server) restoreProtected(
-	ctx context.Context, r RestoreRequest, volumes []place.Volume,
-) (out []Restored, _ error) {
-	var failures []error
-	for len(volumes) > 0 {
-		x := &diskRestore{server: s, RestoreRequest: r, volume: volumes[0]}
-		var err error
-		x.disk, err = s.settledDisk(x.volume)
-		// The disk's other volumes are restored with it. One that has backups stands for them all.
-		volumes = slices.DeleteFunc(volumes[1:], func(v place.Volume) bool {
-			_, shares := x.disk.Volume(v.Key)
-			if shares && x.volume.Protection.Backup.To == "" {
-				x.volume = v
-			}
-			return shares
-		})
-
-		done := Restored{Volume: x.volume.Ref(), Skipped: x.skipReason(err)}
-		if done.Skipped != "" {
-			out = append(out, done)
-			continue
+// nextDisk returns the restore of the disk that has the first volume, and the volumes of other disks.
+func (s *server) nextDisk(r RestoreRequest, j *journal, volumes []place.Volume) (*diskRestore, []place.Volume) {
+	x := &diskRestore{server: s, RestoreRequest: r, journal: j, volume: volumes[0]}
+	x.disk, x.unsettled = s.settledDisk(x.volume)
+	// The disk's other volumes are restored with it. One that has backups stands for them all.
+	rest := slices.DeleteFunc(volumes[1:], func(v place.Volume) bool {
+		_, shares := x.disk.Volume(v.Key)
+		if shares && x.volume.Protection.Backup.To == "" {
+			x.volume = v
 		}
-		if err == nil {
-			err = volumebackup.Explain(x.run(ctx, &done), "cannot restore %s", x.volume.Ref())
-		}
-		failures = append(failures, err)
-		switch {
-		case err != nil:
-		case r.As != "":
-			out = append(out, done)
-		default:
-			for _, v := range x.replaced {
-				done.Volume = x.disk.App + "/" + v.Name
-				out = append(out, done)
-			}
-		}
-	}
-	return out, volumebackup.Join(failures)
+		return shares
+	})
+	return x, rest
 }
 
 // diskRestore is the restore of the disk that has a volume.
 type diskRestore struct {
 	*server
 	RestoreRequest
-	volume place.Volume
-	disk   disk.Record
+	journal *journal
+	volume  place.Volume
+	disk    disk.Record
+	// unsettled is the error of settledDisk.
+	unsettled error
 	// archive is set if the state is from a time when the volume was a plain one.
 	archive *volumebackup.Source
 	// recreated is volumebackup.Source.Recreated.
@@ -72,12 +49,24 @@ type diskRestore struct {
 	replaced []disk.Volume
 }
 
-// skipReason returns why --all must leave the disk alone, or "". unsettled is the error of settledDisk.
-func (x *diskRestore) skipReason(unsettled error) string {
+func (x *diskRestore) restore(ctx context.Context) ([]Restored, error) {
+	if why := x.skipReason(); why != "" {
+		return []Restored{{Volume: x.volume.Ref(), Skipped: why}}, nil
+	}
+	if x.unsettled != nil {
+		return nil, x.unsettled
+	}
+	return nil, volumebackup.Explain(x.run(ctx), "cannot restore %s", x.volume.Ref())
+}
+
+func (x *diskRestore) refs() []string { return []string{x.volume.Ref()} }
+
+// skipReason returns why --all must leave the disk alone, or "".
+func (x *diskRestore) skipReason() string {
 	switch {
 	case !x.All:
 		return ""
-	case unsettled != nil:
+	case x.unsettled != nil:
 		return "it is still being set up"
 	case !x.history.Missing(x.disk):
 		return "its data is present"
@@ -91,9 +80,9 @@ func (x *diskRestore) skipReason(unsettled error) string {
 	return ""
 }
 
-// run restores the disk and fills in done. If the state is an earlier one of the same volume, it replaces the whole
-// image. It copies files instead from a plain volume's archive, from a deleted volume, or into a new one.
-func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
+// run restores the disk. If the state is an earlier one of the same volume, it replaces the whole image. It copies
+// files instead from a plain volume's archive, from a deleted volume, or into a new one.
+func (x *diskRestore) run(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // closes the target
 	src, err := x.source(ctx)
@@ -111,9 +100,7 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 	if err != nil {
 		return err
 	}
-	done.Node = n.Name
-	done.Time = src.Time
-	done.Recreated = x.recreated
+	done := Restored{Node: n.Name, Time: src.Time, Recreated: x.recreated}
 
 	if x.archive != nil {
 		done.Inconsistent = x.archive.Inconsistent
@@ -124,7 +111,6 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 		return x.copyFiles(ctx, src, n.ID, done)
 	}
 
-	x.replaced = x.disk.Volumes
 	image, err := x.history.Prepare(ctx, x.disk, src, n.ID)
 	if err != nil {
 		return err
@@ -141,8 +127,33 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 	if x.All && !x.history.Missing(x.disk) {
 		return api.Conflictf("its node has returned meanwhile")
 	}
-	done.Snapshot, err = image.Activate(hold.Context(), records.Writer{}, x.history.SnapshotName("restore"))
-	return err
+	return x.activate(hold.Context(), image, n.ID, done)
+}
+
+// activate replaces the held disk with an image on a node, and adds its volumes to the journal.
+func (x *diskRestore) activate(ctx context.Context, image *history.Image, node string, done Restored) error {
+	snapshot := x.history.SnapshotName("restore")
+	if !x.history.Missing(x.disk) { // otherwise only Activate knows whether there is a state to keep
+		done.Snapshot = snapshot
+	}
+	pending := &replacement{Node: node, Disk: x.disk.ID, Image: image.ID(), Epoch: x.disk.Epoch}
+	for _, v := range x.disk.Volumes {
+		done.Volume = x.disk.App + "/" + v.Name
+		pending.Parts = append(pending.Parts, replacementPart{Key: v.Key, Result: done})
+	}
+	if err := x.journal.decide(ctx, pending); err != nil {
+		return err
+	}
+
+	kept, err := image.Activate(ctx, operation.Writer(ctx), snapshot)
+	if err != nil {
+		// The error may have come before or after the disk's record was changed.
+		return cmp.Or(err, x.settleImage(ctx, x.journal))
+	}
+	for i := range pending.Parts {
+		pending.Parts[i].Result.Snapshot = kept
+	}
+	return x.journal.complete(ctx, pending.Parts)
 }
 
 // fromTarget reports whether the state comes from a backup target instead of the nodes' history.
@@ -209,7 +220,7 @@ func (x *diskRestore) destination() (string, error) {
 }
 
 // copyFiles restores files instead of an image: into a new volume, or from the backup of a volume that was deleted.
-func (x *diskRestore) copyFiles(ctx context.Context, src history.Source, node string, done *Restored) error {
+func (x *diskRestore) copyFiles(ctx context.Context, src history.Source, node string, done Restored) error {
 	image, err := x.history.Open(ctx, x.disk, src, node)
 	if err != nil {
 		return err
@@ -227,7 +238,7 @@ func (x *diskRestore) copyFiles(ctx context.Context, src history.Source, node st
 }
 
 // copyArchives restores the archives that the volumes of the disk had as plain ones.
-func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done *Restored) error {
+func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done Restored) error {
 	files := x.unpackOn(to)
 	archives := map[string]*volumebackup.Source{}
 	defer files.close()
@@ -285,78 +296,56 @@ func (x *diskRestore) options(volume string) transfer.Options {
 }
 
 // installFiles puts what stage extracts into a new volume, or into those in x.replaced.
-func (x *diskRestore) installFiles(ctx context.Context, node string, done *Restored,
+func (x *diskRestore) installFiles(ctx context.Context, node string, done Restored,
 	stage func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error),
 ) (err error) {
 	if x.As != "" {
 		stageVolume := func(ctx context.Context, into transfer.Place) (*transfer.Staged, error) {
 			return stage(ctx, x.volume.Name, into)
 		}
-		done.Volume, err = x.newVolume(ctx, node, x.disk.App, x.As, stageVolume)
-		return err
+		return x.newVolume(ctx, x.journal, node, x.disk.App, x.As, done, stageVolume)
 	}
-	done.Snapshot, err = x.replaceFiles(ctx, x.disk, x.replaced, "restore", stage)
-	return err
+	return x.replaceFiles(ctx, x.journal, x.disk, x.replaced, "restore", done, stage)
 }
 
-// replaceFiles replaces volumes on a mounted disk with what stage extracts, and returns the snapshot
-// of the state before.
-func (s *server) replaceFiles(ctx context.Context, d disk.Record, volumes []disk.Volume, kind string,
+// replaceFiles replaces volumes on a mounted disk with what stage extracts. It keeps the state before as a snapshot
+// named after kind, and adds result to the journal for each volume.
+func (s *server) replaceFiles(
+	ctx context.Context, j *journal, d disk.Record, volumes []disk.Volume, kind string, result Restored,
 	stage func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error),
-) (kept string, err error) {
+) error {
 	hold, err := s.history.Hold(ctx, "replacing its data", d)
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer hold.Release()
 	ctx = hold.Context()
-	kept = s.history.SnapshotName(kind)
+	result.Snapshot = s.history.SnapshotName(kind)
 	if !s.disks.Status(d.Writer, d.ID).Mounted || s.history.Missing(d) {
-		return "", api.Unavailablef("its disk is not mounted").WithHint("run `piccolo volume show` to see its state")
+		return api.Unavailablef("its disk is not mounted").WithHint("run `piccolo volume show` to see its state")
 	}
-	if err := s.history.Keep(ctx, d, kept); err != nil {
-		return "", err
+	if err := s.history.Keep(ctx, d, result.Snapshot); err != nil {
+		return err
 	}
 
 	// Extract all volumes before replacing any, so that a bad archive changes nothing.
-	staged := make([]*transfer.Staged, len(volumes))
-	for i, v := range volumes {
-		if staged[i], err = stage(ctx, v.Name, placeOnDisk(d, v)); err != nil {
-			_ = s.history.RemoveSnapshot(context.WithoutCancel(ctx), d, kept) // nothing has changed
-			return "", err
-		}
-		defer staged[i].Discard(ctx)
-	}
-	for _, files := range staged {
-		replaced, err := files.Commit(ctx)
-		if err == nil && replaced != "" { // the snapshot has these contents
-			err = transfer.On(s.Host, d.Writer).Remove(ctx, transfer.Place{Path: replaced})
-		}
+	pending := &replacement{Node: d.Writer, Disk: d.ID}
+	for _, v := range volumes {
+		staged, err := stage(ctx, v.Name, placeOnDisk(d, v))
 		if err != nil {
-			return "", err
+			_ = s.history.RemoveSnapshot(context.WithoutCancel(ctx), d, result.Snapshot) // nothing has changed
+			return err
 		}
+		defer staged.Discard(ctx)
+		result.Volume = d.App + "/" + v.Name
+		pending.Parts = append(pending.Parts, replacementPart{Key: v.Key, Result: result, staged: staged})
 	}
-	return kept, nil
+	return s.swapIn(hold, j, pending)
 }
 
 // placeOnDisk returns the place of a volume on its disk's writer.
 func placeOnDisk(d disk.Record, v disk.Volume) transfer.Place {
 	return transfer.Place{Path: path.Join(diskserver.MountDir(d.ID), v.Dir)}
-}
-
-func (s *server) importProtected(ctx context.Context, v place.Volume, r ImportRequest) (out Imported, err error) {
-	d, err := s.settledDisk(v)
-	if err != nil {
-		return out, err
-	}
-	on, _ := d.Volume(v.Key)
-	out.Node = s.disks.Info(d).Writer
-	o := transfer.Options{Strip: r.Strip}.Restoring(s.targetRevision(v.App), v.Path)
-	out.Snapshot, err = s.replaceFiles(ctx, d, []disk.Volume{on}, "import",
-		func(ctx context.Context, _ string, into transfer.Place) (*transfer.Staged, error) {
-			return transfer.On(s.Host, d.Writer).Stage(ctx, into, r.From, o)
-		})
-	return out, err
 }
 
 // exportProtected exports a snapshot or the present state from a temporary image, or with Stop, the live files.

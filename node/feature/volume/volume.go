@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/feature/volume/anonymous"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/history"
@@ -20,20 +21,28 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
+// The kinds of the feature's operations.
+const (
+	kindRestore = "restore"
+	kindMove    = "move"
+	kindImport  = "import"
+)
+
 type server struct {
 	*feature.Host
-	places    *place.Service
-	backups   *volumebackup.Service
-	disks     *disk.Service
-	history   *history.Service
-	anonymous *anonymous.Service
+	operations *operation.Service
+	places     *place.Service
+	backups    *volumebackup.Service
+	disks      *disk.Service
+	history    *history.Service
+	anonymous  *anonymous.Service
 }
 
 // Serve adds the feature to a node's API and control plane.
 func Serve(h *feature.Host) { serve(h) }
 
 func serve(h *feature.Host) *server {
-	s := &server{Host: h, places: place.New(h)}
+	s := &server{Host: h, places: place.New(h), operations: operation.Of(h)}
 	s.anonymous = anonymous.New(h, s.places)
 	s.disks = disk.New(h, s.places)
 	s.disks.Inherited = s.anonymous.Replaced
@@ -63,6 +72,13 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, MakeSnapshot, s.makeSnapshot)
 	op.HandleAction(h.Router, RemoveSnapshot, s.removeSnapshot)
 	op.Handle(h.Router, RollBackWithData, s.rollBackWithData)
+	s.operations.Define(operation.Kind{
+		Name: kindRestore, Needs: Restore.Needs, Joinable: true, Work: operation.WorkOf(s.attemptRestore),
+	})
+	s.operations.Define(operation.Kind{
+		Name: kindMove, Needs: Move.Needs, Joinable: true, Work: operation.WorkOf(s.attemptMove),
+	})
+	s.operations.Define(operation.Kind{Name: kindImport, Needs: Import.Needs, Work: operation.WorkOf(s.attemptImport)})
 	return s
 }
 

@@ -125,7 +125,7 @@ func (a *Commands) offerMoves(
 			continue
 		}
 		shown := &kit.StepPrinter{Session: a.Session}
-		m, err := volume.Move.Call(op.WithProgress(c.Context, shown.Show), conn, volume.MoveRequest{Volume: v.Ref()})
+		m, err := volume.MoveAndWait(op.WithProgress(c.Context, shown.Show), conn, volume.MoveRequest{Volume: v.Ref()})
 		shown.Show(op.Progress{})
 		if err != nil {
 			refusals := []api.Kind{api.KindConflict, api.KindInvalid, api.KindNotFound, api.KindDenied}

@@ -36,7 +36,7 @@ type Call struct {
 	// By is "rule APP/SERVICE/NAME", or the user if Manual is set.
 	By     string
 	Manual bool
-	// Writer is that of the leader, and Served records the due times that the call serves.
+	// Writer is that of the leader, and Served records the due times or the manual run that the call serves.
 	Writer records.Writer
 	Served []records.Write
 }

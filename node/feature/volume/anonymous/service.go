@@ -247,6 +247,13 @@ func (s *Service) Remove(ctx context.Context, v Volume) error {
 // Pass gives the files of volumes to the next containers of their slots on a node, and returns the volumes there. Those
 // from other nodes are copied, so they must not change meanwhile.
 func (s *Service) Pass(ctx context.Context, volumes []Volume, to topology.Node) (passed []Volume, err error) {
+	return s.PassIf(ctx, volumes, to, func([]Volume) error { return nil })
+}
+
+// PassIf is like Pass, but calls confirm when the files are on the node, and passes them only if it succeeds.
+func (s *Service) PassIf(
+	ctx context.Context, volumes []Volume, to topology.Node, confirm func([]Volume) error,
+) (passed []Volume, err error) {
 	if len(volumes) == 0 {
 		return nil, nil
 	}
@@ -273,6 +280,9 @@ func (s *Service) Pass(ctx context.Context, volumes []Volume, to topology.Node) 
 		}
 		r.Next = append(r.Next, v.AnonymousVolume)
 		passed = append(passed, v)
+	}
+	if err := confirm(passed); err != nil {
+		return nil, err
 	}
 	return passed, s.call(ctx, to.ID, r)
 }

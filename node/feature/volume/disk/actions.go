@@ -8,6 +8,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
@@ -35,6 +36,15 @@ func (s *Service) groupOf(r Record) (group, error) {
 	return group{}, api.Conflictf("no service uses volume %s as a protected volume", r.label())
 }
 
+// ChooseMoveTarget returns the ID of the best node to move a disk to.
+func (s *Service) ChooseMoveTarget(ctx context.Context, r Record) (string, error) {
+	g, err := s.groupOf(r)
+	if err != nil {
+		return "", err
+	}
+	return s.chooseMoveTarget(ctx, g, r)
+}
+
 // chooseMoveTarget returns the best node for a disk's writer, preferring its copies.
 func (s *Service) chooseMoveTarget(ctx context.Context, g group, r Record) (string, error) {
 	for _, id := range s.candidates(g) {
@@ -50,15 +60,12 @@ func (s *Service) chooseMoveTarget(ctx context.Context, g group, r Record) (stri
 }
 
 // Move makes another node the writer of a disk, and returns that node. The services keep running until it has a current
-// copy. ref may be empty to choose a node. If ctx ends first, the move is called off. Once the node is prepared, Move
+// copy. If ctx ends first, the move is called off, unless the next leader continues it. Once the node is prepared, Move
 // calls around, which must call its argument to move the disk.
 func (s *Service) Move(
 	ctx context.Context, r Record, ref string, around func(topology.Node, func() error) error,
 ) (to topology.Node, err error) {
 	g, err := s.groupOf(r)
-	if err == nil && ref == "" {
-		ref, err = s.chooseMoveTarget(ctx, g, r)
-	}
 	if err == nil {
 		to, err = s.h.Cluster.Node(ref)
 	}
@@ -68,6 +75,8 @@ func (s *Service) Move(
 	case err != nil:
 	case to.ID == r.Writer: // an interrupted attempt may have moved it
 		return to, nil
+	case to.ID == r.Target: // or have begun to
+		return to, around(to, func() error { return s.move(ctx, r, to) })
 	case restarting != nil:
 		err = restarting
 	case info.State != stateProtected && info.State != stateUnprotected:
@@ -91,18 +100,20 @@ func (s *Service) Move(
 // move records the target of a move, and waits for the leader to complete it. After a failure it calls off the move,
 // unless the target is already the successor.
 func (s *Service) move(ctx context.Context, r Record, to topology.Node) error {
-	err := s.Edit(ctx, records.Writer{}, r.ID, func(r *Record) error {
-		r.Target = to.ID
+	err := s.Edit(ctx, operation.Writer(ctx), r.ID, func(r *Record) error {
+		if r.Writer != to.ID { // the leader may just have completed an earlier attempt
+			r.Target = to.ID
+		}
 		return nil
 	})
-	if err != nil {
-		return err
+	if err == nil {
+		err = s.followMove(ctx, r.ID, to)
 	}
-	if err = s.followMove(ctx, r.ID, to); err != nil {
+	if err != nil && !operation.HandedOver(ctx) {
 		added := !slices.Contains(r.Nodes(), to.ID)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
 		defer cancel()
-		_ = s.Edit(ctx, records.Writer{}, r.ID, func(r *Record) error { // otherwise the leader completes the move
+		_ = s.Edit(ctx, operation.Writer(ctx), r.ID, func(r *Record) error { // otherwise the leader completes the move
 			if r.Target == to.ID && r.Successor == "" {
 				r.CancelMove(added)
 			}

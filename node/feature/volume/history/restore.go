@@ -120,6 +120,9 @@ func (i *Image) Close() {
 	i.lock.Release()
 }
 
+// ID returns what disk.Record.Restore is once the image has been activated.
+func (i *Image) ID() string { return i.request.Image }
+
 // Export writes the files of one volume as a tar archive.
 func (i *Image) Export(ctx context.Context, volume string, w io.Writer) error {
 	return transfer.On(i.s.h, i.node).Export(ctx, i.Place(volume), w)

@@ -8,6 +8,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -66,9 +67,7 @@ func await(ctx context.Context, timeout time.Duration, step string, done func() 
 // acquireOrWait is like acquire, but waits for a short or interrupted operation to end. It fails if that operation has
 // moved the data.
 func (s *Service) acquireOrWait(ctx context.Context, record holdRecord) (h *Hold, err error) {
-	held := func(other holdRecord) bool {
-		return slices.ContainsFunc(other.Keys, func(key string) bool { return slices.Contains(record.Keys, key) })
-	}
+	record.Operation = operation.Current(ctx).ID
 	nodes := func() (ids []string) {
 		for _, key := range record.Keys {
 			l, _ := s.Location(key)
@@ -80,7 +79,7 @@ func (s *Service) acquireOrWait(ctx context.Context, record holdRecord) (h *Hold
 	before := nodes()
 	await(ctx, busyTimeout, "waiting for another operation on the volume", func() bool {
 		err = errBusy
-		if !slices.ContainsFunc(s.holds.Values(), held) { // an attempt writes to the store
+		if !slices.ContainsFunc(s.holds.Values(), record.blockedBy) { // an attempt writes to the store
 			h, err = s.acquire(ctx, record)
 		}
 		return !errors.Is(err, errBusy)

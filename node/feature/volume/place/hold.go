@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
@@ -28,7 +29,21 @@ type holdRecord struct {
 	Reason string `json:"reason,omitempty"`
 	// Standby is the ID of a node that fetches the services' images.
 	Standby string `json:"standby,omitempty"`
+	// Operation is the ID of the operation that the hold belongs to, if any.
+	Operation string `json:"operation,omitempty"`
 }
+
+func (r holdRecord) overlaps(other holdRecord) bool {
+	return slices.ContainsFunc(other.Keys, func(key string) bool { return slices.Contains(r.Keys, key) })
+}
+
+// succeeds reports whether r takes the place of a hold that an earlier attempt of its operation has left.
+func (r holdRecord) succeeds(other holdRecord) bool {
+	return r.Operation != "" && r.Operation == other.Operation && r.overlaps(other)
+}
+
+// blockedBy reports whether r must wait for another hold.
+func (r holdRecord) blockedBy(other holdRecord) bool { return r.overlaps(other) && !r.succeeds(other) }
 
 // Hold is exclusive access to volumes.
 type Hold struct {
@@ -36,6 +51,8 @@ type Hold struct {
 	id     string
 	ctx    context.Context
 	cancel context.CancelCauseFunc
+	// left means that Release keeps the record.
+	left bool
 }
 
 // Lock excludes other holds on the data with the given keys, and leaves their services running.
@@ -83,13 +100,18 @@ func (s *Service) acquire(ctx context.Context, record holdRecord) (*Hold, error)
 		opts = append(opts, store.ForRemoval())
 	}
 	err = s.holds.Save(ctx, h.id, record, func(other holdRecord) error {
-		if slices.ContainsFunc(other.Keys, func(key string) bool { return slices.Contains(record.Keys, key) }) {
+		if record.blockedBy(other) {
 			return errBusy
 		}
 		return nil
-	}, opts...)
+	}, operation.Writer(ctx).Options(opts...)...)
 	if err != nil {
 		return nil, err
+	}
+	for _, other := range s.holds.All() {
+		if other.Key != h.id && record.succeeds(other.Value) {
+			s.removeLeftover(ctx, other.Key)
+		}
 	}
 	h.ctx, h.cancel = context.WithCancelCause(ctx)
 	go h.renew(lease, renewed)
@@ -162,7 +184,31 @@ func (h *Hold) Pin(node, next string, data ...workload.Data) error {
 // Release lets the services start again. It may be called more than once.
 func (h *Hold) Release() {
 	h.cancel(nil)
+	if h.left {
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.ctx), releaseTimeout)
 	defer cancel()
 	_ = h.s.holds.Remove(ctx, h.id) // otherwise it expires
+}
+
+// LeaveForNextAttempt makes Release keep the services stopped, until the operation's next attempt takes the hold over
+// or it expires.
+func (h *Hold) LeaveForNextAttempt() { h.left = true }
+
+// ReleaseLeftovers releases the holds that earlier attempts of an operation have left. Call it once the work on the
+// volumes is complete.
+func (s *Service) ReleaseLeftovers(ctx context.Context) {
+	id := operation.Current(ctx).ID
+	for _, hold := range s.holds.All() {
+		if id != "" && hold.Value.Operation == id {
+			s.removeLeftover(ctx, hold.Key)
+		}
+	}
+}
+
+// removeLeftover deletes a hold of the attempt's operation. The term keeps a former leader from deleting the holds of
+// its successor.
+func (s *Service) removeLeftover(ctx context.Context, id string) {
+	_ = operation.Writer(ctx).Commit(ctx, s.holds.Delete(id, store.AnyRevision)) // otherwise it expires
 }

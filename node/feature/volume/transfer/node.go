@@ -15,6 +15,8 @@ import (
 
 	securejoin "github.com/cyphar/filepath-securejoin"
 
+	"golang.org/x/sys/unix"
+
 	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature"
@@ -157,8 +159,9 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 	case err != nil:
 		return r, err
 	case j.Do == doExists:
-		_, err := os.Stat(path)
-		r.Usage.Exists = err == nil
+		var info unix.Stat_t
+		r.Usage.Exists = unix.Stat(path, &info) == nil
+		r.Usage.Inode = info.Ino
 		r.Usage.Created = created(path)
 		r.Usage.Kept = siblings(path, oldSuffix)
 		return r, nil

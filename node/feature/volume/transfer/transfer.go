@@ -81,6 +81,8 @@ type Usage struct {
 	// first node's clock. It survives moves, imports and restores. It is 0 if the node or its file system does
 	// not record that.
 	Created int64 `json:"created,omitempty"`
+	// Inode changes when a commit replaces the files. It is 0 if the node is too old to report it.
+	Inode uint64 `json:"inode,omitempty"`
 	// Kept lists the paths of the contents that deliveries have removed and then of those that imports have replaced,
 	// each oldest first.
 	Kept []string `json:"kept,omitempty"`

@@ -1,0 +1,162 @@
+package volume
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/clusterbackup"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/operation"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
+	"piccolo.io/piccolo/topology/textfile"
+)
+
+func restoreCommand() op.Command {
+	return op.Command{
+		Path: "volume restore", Args: "[VOLUME]", Usage: "restore volumes from their backups or their history",
+		Help: "VOLUME is APP/VOLUME, or an app for all its volumes that have backups. " +
+			"The services stop meanwhile, " +
+			"and the previous contents are kept until you run `piccolo volume rm --old`. " +
+			"Data that was on a lost or removed node is restored on another one. " +
+			"--all restores only such data, so it is safe to repeat. " +
+			"Without --key, a protected volume is restored from its history, " +
+			"together with the other volumes on its disk, and its previous state is kept as a snapshot. " +
+			"The old copy of an anonymous volume, as `piccolo volume ls` names it, " +
+			"goes back to its service without any option.",
+		Examples: []string{
+			"piccolo volume restore shop/pgdata --key recovery.key",
+			"piccolo volume restore shop/pgdata --from nas --key recovery.key --at 2026-05-17 --as old",
+			"piccolo volume restore shop/pgdata --at 14:03:20",
+			"piccolo volume restore --all --key recovery.key",
+		},
+		Action: op.Custom(runRestore),
+	}
+}
+
+type restoreFlags struct {
+	Volume   string `arg:""`
+	All      bool   `help:"restore every volume whose data is missing"`
+	From     string `help:"backup {TARGET} to read (default: the volume's)"`
+	Key      string `help:"{FILE} containing the cluster's recovery key"`
+	At       string `help:"restore the newest state from before {TIME}"`
+	Snapshot string `help:"restore snapshot {NAME} of a protected volume"`
+	Deleted  bool   `help:"restore a volume as it was before it was deleted and created again"`
+	As       string `help:"restore into the new volume APP/{NAME}, and leave the original alone"`
+	Node     string `help:"{NODE} for data whose node is gone"`
+	Yes      bool   `help:"do not ask for confirmation"`
+
+	TrustOldKeys bool `flag:"trust-old-keys" help:"accept a backup from before the cluster got new keys"`
+}
+
+func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, err error) {
+	r := RestoreRequest{
+		Volume:       f.Volume,
+		All:          f.All,
+		From:         f.From,
+		Snapshot:     f.Snapshot,
+		Deleted:      f.Deleted,
+		As:           strings.TrimPrefix(f.As, OfVolume(f.Volume).App+"/"),
+		Node:         f.Node,
+		TrustOldKeys: f.TrustOldKeys,
+	}
+	if r.At, err = volumebackup.ParseTime(f.At, time.Now()); err != nil {
+		return out, err
+	}
+	if f.Key != "" {
+		if r.Key, err = readKey(f.Key); err != nil {
+			return out, err
+		}
+	}
+	if err = Restore.Check(r); err == nil && !r.All && r.As == "" {
+		question := "Stop the services of " + namesOnSameDisk(ctx, c, r.Volume) +
+			" and replace the data with an earlier state?"
+		err = op.TerminalOf(ctx).Confirm(question)
+	}
+	if err != nil {
+		return out, err
+	}
+	var done []Restored
+	failure := operation.Call(ctx, c, func(id string) (err error) {
+		r.ID = id
+		done, err = Restore.Call(ctx, c, r)
+		return err
+	})
+	if failure != nil {
+		if done = partialResults(ctx, c, r.ID); len(done) == 0 {
+			return out, failure
+		}
+		op.TerminalOf(ctx).Note("Error: " + failure.Error())
+		out.Exit = api.Classify(failure).Kind.Codes().Exit
+	}
+
+	out.Value = done
+	out.Text = "No volumes have backups."
+	out.Columns = []string{"VOLUME", "NODE", "RESULT"}
+	for _, d := range done {
+		result := "restored to its state of " + d.Time.Local().Format(time.DateTime)
+		if d.Error != "" {
+			result = "failed: " + d.Error
+		} else if d.Skipped != "" {
+			result = "skipped: " + d.Skipped
+		} else if d.Replaced != "" {
+			result += "; the previous contents are kept"
+		} else if d.Snapshot != "" {
+			result += "; the previous state is snapshot " + d.Snapshot
+		}
+		if d.Inconsistent != "" {
+			result += "; the backup is inconsistent, so check the data: " + d.Inconsistent
+		}
+		if d.Recreated {
+			result += "; it was recently created again: use --deleted to restore the deleted volume instead"
+		}
+		out.Rows = append(out.Rows, []any{d.Volume, d.Node, result})
+	}
+	return out, nil
+}
+
+// partialResults returns the results of a failed restore, unless all its volumes have failed.
+func partialResults(ctx context.Context, c op.Doer, id string) (results []Restored) {
+	if id == "" {
+		return nil
+	}
+	o, err := operation.Get.Call(ctx, c, id)
+	if err != nil || json.Unmarshal(o.Result, &results) != nil {
+		return nil // the restore's own error says enough
+	}
+	if !slices.ContainsFunc(results, func(r Restored) bool { return r.Error == "" }) {
+		return nil
+	}
+	return results
+}
+
+// namesOnSameDisk returns a volume's name, together with those of the other volumes on its disk.
+func namesOnSameDisk(ctx context.Context, c op.Doer, ref string) string {
+	list, _ := List.Call(ctx, c, VolumeQuery{}) // the restore reports the error
+	for _, v := range list {
+		if v.Ref() == ref && v.Disk != nil {
+			return v.App + "/" + strings.Join(v.Disk.Volumes, ", "+v.App+"/")
+		}
+	}
+	return ref
+}
+
+// readKey returns the content of a file only if it is a recovery key, so that no other file is sent by mistake.
+func readKey(name string) (string, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return "", api.Invalidf("cannot read the recovery key: %w", err)
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, clusterbackup.MaxKeyFile+1))
+	if err != nil {
+		return "", api.Invalidf("cannot read the recovery key: %w", err)
+	}
+	_, err = clusterbackup.ParseKey(text)
+	return textfile.Decode(string(text)), err
+}
