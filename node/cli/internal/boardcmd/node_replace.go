@@ -14,7 +14,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/install/provision"
-	"piccolo.io/piccolo/node/feature/install/replace"
+	"piccolo.io/piccolo/node/feature/replace"
 	"piccolo.io/piccolo/topology"
 )
 
