@@ -75,7 +75,7 @@ func (w *Runner) stopAndRemove(u *unit) {
 		w.forget(u)
 		return
 	}
-	if w.mayFinishRun(u) {
+	if w.mayFinishRun(u) || w.awaitsAdoption(u) {
 		w.setStopping(u, workload.Say("kept until its run ends"))
 		return
 	}

@@ -103,7 +103,7 @@ func (w *Runner) idle(u *unit, reason workload.Text) {
 	w.signalOrExplain(u, workload.StateIdle, workload.LifeIdle, reason)
 }
 
-func (j *job) isFor(i *workload.Instance) bool {
+func (j Job) isFor(i *workload.Instance) bool {
 	if i == nil || i.Gate != workload.GateJob {
 		return false
 	}
@@ -154,10 +154,52 @@ func (w *Runner) mayHaveRun(j *job) bool {
 	if !j.SameBoot || !w.seen { // a power cut can erase Podman's record of a start
 		return true
 	}
-	return slices.ContainsFunc(w.inherited, func(c podman.Container) bool {
-		ofService := c.Labels[workload.LabelApp] == j.App && c.Labels[workload.LabelService] == j.Service
-		return ofService && c.Labels[workload.LabelSlot] == j.Slot && !c.StartedAt.Before(j.Resume)
-	})
+	return slices.ContainsFunc(w.inherited, j.ranIn)
+}
+
+// ranIn reports whether an earlier daemon has started a container for a resumed job.
+func (j *job) ranIn(c podman.Container) bool {
+	ofService := c.Labels[workload.LabelApp] == j.App && c.Labels[workload.LabelService] == j.Service
+	return ofService && c.Labels[workload.LabelSlot] == j.Slot && !c.StartedAt.Before(j.Resume)
+}
+
+// adoptRun assigns a resumed job to the container in which it was started, if an update has since replaced that one.
+func (w *Runner) adoptRun(j *job) {
+	if j.unit != nil || j.Resume.IsZero() || !j.SameBoot {
+		return
+	}
+	for _, u := range w.order {
+		if w.mayHoldRun(u) && j.ranIn(*u.ctr) {
+			j.unit = u
+			u.job = j
+			u.jobStarted()
+			w.turns++
+			return
+		}
+	}
+}
+
+// mayHoldRun reports whether a unit is the replaced container of a job, and may have a run of an earlier daemon.
+func (w *Runner) mayHoldRun(u *unit) bool {
+	if u.want != nil || u.job != nil || u.ctr == nil || u.ending != endingNone {
+		return false
+	}
+	sameRun := func(c podman.Container) bool { return c.ID == u.ctr.ID && c.StartedAt.Equal(u.ctr.StartedAt) }
+	if u.ctr.StartedAt.IsZero() || !slices.ContainsFunc(w.inherited, sameRun) {
+		return false
+	}
+	i := u.instance()
+	return w.replacedByJob(u, Job{App: i.App, Service: i.Service, Slot: i.Slot})
+}
+
+// awaitsAdoption reports whether a unit's container is kept for adoptRun. The rules resume their jobs only after the
+// runner has seen the first plan, and the run or its result would be gone by then.
+func (w *Runner) awaitsAdoption(u *unit) bool {
+	if w.now >= w.adoptUntil || !w.mayHoldRun(u) {
+		return false
+	}
+	w.deadline(w.adoptUntil)
+	return true
 }
 
 // jobStarted records that the container's current run belongs to the unit's job, if it has one.
@@ -176,6 +218,7 @@ func (w *Runner) supervise(j *job) {
 			w.deadline(at)
 		}
 	}
+	w.adoptRun(j)
 	u := j.unit
 	late := w.now >= j.began+j.Timeout
 	if u == nil {
@@ -263,14 +306,20 @@ func (w *Runner) mayFinishRun(u *unit) bool {
 	if u.want != nil || u.job == nil || !u.runs() {
 		return false
 	}
+	return w.replacedByJob(u, u.job.Job)
+}
+
+// replacedByJob reports whether the plan has another instance for a job's slot that can do without u's resources.
+func (w *Runner) replacedByJob(u *unit, j Job) bool {
 	return slices.ContainsFunc(w.order, func(next *unit) bool {
-		if !u.job.isFor(next.want) {
+		if !j.isFor(next.want) {
 			return false
 		}
 		if !next.want.Finish && w.mayNotRun(next) != noReason {
 			return false
 		}
-		sameNetworks := reflect.DeepEqual(u.was.Networks, next.want.Networks)
+		// The networks of a container from an earlier daemon are unknown. That daemon stopped it if it saw them change.
+		sameNetworks := u.was == nil || reflect.DeepEqual(u.was.Networks, next.want.Networks)
 		return sameNetworks && !w.contended(u, next) && !u.predates(next)
 	})
 }

@@ -290,6 +290,46 @@ func TestInterruptedJobFollowsItsRestartPolicy(t *testing.T) {
 	}
 }
 
+func TestUpdatedJobFinishesItsRunAfterADaemonRestart(t *testing.T) {
+	for name, downtime := range map[string]time.Duration{"still running": 0, "ended in between": time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				updated, requested := dump(env("V", "2")), time.Now()
+				r.behave("dump", life{runs: 5 * time.Minute, code: 3})
+				r.applyPlan(dump())
+				r.request(time.Hour, time.Time{})
+				r.after(time.Second)
+				r.applyPlan(updated)
+				r.after(time.Second)
+				r.stop()
+				r.after(downtime)
+				r.start()
+				r.applyPlan(updated)
+				r.after(time.Second)
+				ended := r.request(time.Hour, requested)
+				r.after(10 * time.Minute)
+				ended("exited with code 3", 1)
+				r.want("dump", workload.StateIdle, "")
+			})
+		})
+	}
+}
+
+func TestReplacedJobContainerIsRemovedIfNoRunIsResumed(t *testing.T) {
+	run(t, func(r *rig) {
+		r.applyPlan(dump())
+		r.request(time.Hour, time.Time{})
+		r.after(time.Second)
+		r.stop()
+		r.start()
+		r.applyPlan(dump(env("V", "2")))
+		r.after(time.Minute)
+		if all := r.Statuses(); len(all) != 1 || all[0].State != workload.StateIdle {
+			t.Errorf("got %+v, want only the new, idle instance", all)
+		}
+	})
+}
+
 // The masters pass a run that has not started to the job's new node, so a wrong NotStarted would repeat it.
 func TestResumedJobWithoutItsInstanceIsNotRepeated(t *testing.T) {
 	restart := func(r *rig) { r.stop(); r.start() }
@@ -309,7 +349,6 @@ func TestResumedJobWithoutItsInstanceIsNotRepeated(t *testing.T) {
 		"power cut, removed":      {job, powerCut, nil, "interrupted", 1},
 		"daemon restart, stopped": {job, restart, []workload.Instance{stopped}, "interrupted", 1},
 		"daemon restart, removed": {job, restart, nil, "interrupted", 1},
-		"daemon restart, updated": {job, restart, []workload.Instance{dump(env("V", "2"))}, "interrupted", 1},
 		"daemon restart, waiting": {waiting, restart, []workload.Instance{waiting}, NotStarted, 0},
 	} {
 		t.Run(name, func(t *testing.T) {

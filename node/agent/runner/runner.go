@@ -167,6 +167,8 @@ type Runner struct {
 	turns           int           // counts unit state changes
 	// inherited is the first picture, which shows what earlier daemons started.
 	inherited []podman.Container
+	// adoptUntil is how long replaced containers of jobs wait for their runs to be resumed. See awaitsAdoption.
+	adoptUntil time.Duration
 	// impaired holds the reasons passed to Impair, by dependency and container ID.
 	impaired map[string]map[string]string
 	// addresses is the last argument of SetAddresses.
@@ -408,6 +410,9 @@ func (w *Runner) step() {
 	w.next = 0
 	w.read()
 	w.updateFencer()
+	if w.adoptUntil == 0 && w.planned && w.seen {
+		w.adoptUntil = w.now + briefRun
+	}
 	for _, u := range w.order {
 		w.recordAnonymousOf(u)
 	}
