@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/replace"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/host/release/releasetest"
 	"piccolo.io/piccolo/topology"
@@ -15,7 +17,10 @@ import (
 
 func TestReplaceRefusesBeforeItContactsTheBoard(t *testing.T) {
 	t.Parallel()
-	b, c := benchWith(t, volume.Serve)
+	b, c := benchWith(t, func(h *feature.Host) {
+		volume.Serve(h)
+		replace.Serve(h)
+	})
 	node := c.Join("attic").Run()
 	b.expect("node replace attic", 2, "", "HOST is missing")
 	b.expect("node replace ../attic pi@board.invalid", 2, "", "NODE: ")

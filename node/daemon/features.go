@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/feature/notes"
 	"piccolo.io/piccolo/node/feature/pulls"
 	"piccolo.io/piccolo/node/feature/reboot"
+	"piccolo.io/piccolo/node/feature/replace"
 	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/rules/board"
 	"piccolo.io/piccolo/node/feature/storage"
@@ -48,6 +49,7 @@ func Features(h *feature.Host) {
 	forecast.Serve(h)
 	rules.Serve(h)
 	reboot.Serve(h)
+	replace.Serve(h)
 	storage.Serve(h)
 	lastlog.Serve(h)
 	notes.Serve(h)

@@ -279,6 +279,8 @@ func exchanges(t *testing.T, c *cluster) []exchange {
 		{"DELETE", "/api/v1/nodes/{name}/storage/old", "/api/v1/nodes/nothing/storage/old", "", 404},
 		{"POST", "/api/v1/nodes/{id}/storage/missing", "/api/v1/nodes/nothing/storage/missing", `{"disk":"/mnt/ssd"}`, 403},
 		{"POST", "/api/v1/apps/{app}/rules/{service}/{name}/run", "/api/v1/apps/shop/rules/web/nothing/run?id=first", "", 404},
+		{"GET", "/api/v1/nodes/{name}/replacement", "/api/v1/nodes/board/replacement", "", 409},
+		{"POST", "/api/v1/nodes/{name}/replacement", "/api/v1/nodes/nothing/replacement", "", 404},
 		{"GET", "/api/v1/operations", "", "", 200},
 		{"GET", "/api/v1/operations/{id}", "/api/v1/operations/first", "", 200},
 		{"GET", "/api/v1/operations/{id}/wait", "/api/v1/operations/first/wait", "", 200},

@@ -1,5 +1,6 @@
 // Package replace performs the cluster's side of `piccolo node replace`. Package provision sets up the board.
 //
 // The old node must be removed before the new one can take its name, and the cluster then forgets its role and labels.
-// So the client saves them in a file first, and deletes the file at the end. In between, every step can be repeated.
+// A replacement is therefore an operation, whose plan keeps them. The leader removes the old node, waits for its
+// successor, gives it the remaining settings, and waits for the services.
 package replace

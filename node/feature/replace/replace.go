@@ -3,85 +3,185 @@ package replace
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
-	"github.com/cenkalti/backoff/v7"
-	"github.com/google/renameio/v2"
-
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/operation"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
-const (
-	// minLost is how long a node must be lost, so that a restart is not mistaken for a dead board.
-	minLost = time.Minute
-	// releaseTimeout limits the wait for a removed node's name, which is held until its lease has expired.
-	releaseTimeout = 3 * time.Minute
-	releasePause   = 500 * time.Millisecond
-)
+// kind is the kind of a replacement's operation.
+const kind = "replace"
 
-// Options configures a Replacement.
-type Options struct {
-	Cluster op.Doer
-	// Node is the name or ID of the node to replace.
-	Node string
-	// File holds the old node's record from its removal until the end.
-	File string
-	// Now returns the cluster's time.
-	Now func() time.Time
-}
+// minLost is how long a node must be lost, so that a restart is not mistaken for a dead board.
+const minLost = time.Minute
 
-// Replacement is a new or resumed replacement of one node.
+// Replacement describes the node to replace.
 type Replacement struct {
-	// Old is the node to replace.
-	Old topology.Node
-	// Removed is set if Old had been removed before Open.
-	Removed bool
-
-	opts Options
+	Old topology.Node `json:"old"`
+	// Removed means that the old node has been removed already.
+	Removed bool `json:"removed,omitempty"`
+	// Operation is the ID of the replacement in progress, if there is one.
+	Operation string `json:"operation,omitempty"`
 }
 
-// Open finds the node to replace, and returns an error unless it is dead or an earlier attempt has removed it. It
-// changes nothing.
-func Open(ctx context.Context, o Options) (*Replacement, error) {
-	nodes, err := api.ListNodes.Call(ctx, o.Cluster, op.None{})
-	if err != nil {
-		return nil, err
+// Get returns the node that a replacement would replace or has begun to. It fails if that node is not dead.
+var Get = op.Op[string, Replacement]{
+	ID: "getReplacement", Route: "GET /api/v1/nodes/{name}/replacement", Summary: "check that a node can be replaced",
+	Needs: auth.NodesWrite, ServedBy: op.Leader,
+}
+
+// ReplaceRequest names the node to replace.
+type ReplaceRequest struct {
+	Node string `path:"name"`
+	// ID names the operation, unless a replacement of the node is in progress.
+	ID string `query:"id"`
+}
+
+// Start removes a dead node, and responds when its name is free. Join the new board with that name, role and labels
+// within an hour. The operation then gives it the old node's port lists and former names, and ends when the old node's
+// services run again. It fails if one of them waits for a person.
+var Start = op.Op[ReplaceRequest, Replacement]{
+	ID: "startReplacement", Route: "POST /api/v1/nodes/{name}/replacement", Summary: "replace a dead node",
+	Needs: auth.NodesWrite, ServedBy: op.Leader, Flags: op.Long, Repeatable: op.Always[ReplaceRequest],
+	Check: func(r ReplaceRequest) error { return operation.CheckID(r.ID) },
+	Audit: func(r ReplaceRequest) (string, string) { return "replace node", r.Node },
+}
+
+// plan is what a replacement knows about the old node.
+type plan struct {
+	Old topology.Node `json:"old"`
+	// Services lists the services, as APP/SERVICE, that depended on the node.
+	Services []string `json:"services,omitempty"`
+	// Configured means that an earlier replacement has given the successor its settings.
+	Configured bool `json:"configured,omitempty"`
+}
+
+type server struct {
+	*feature.Host
+	operations *operation.Service
+	// changed signals changes of the nodes and the instances.
+	changed operation.Signal
+	// stallTime is how long no instance may make progress before its service is taken to wait for a person.
+	stallTime time.Duration
+}
+
+// Serve adds the feature to a node.
+func Serve(h *feature.Host) { serve(h) }
+
+func serve(h *feature.Host) *server {
+	s := &server{Host: h, operations: operation.Of(h), stallTime: 20 * time.Second}
+	s.operations.Define(operation.Kind{Name: kind, Needs: Start.Needs, Work: operation.WorkOf(s.attempt)})
+	op.Handle(h.Router, Get, s.get)
+	op.Handle(h.Router, Start, s.start)
+	h.Add(master.Controller{
+		Wake:   s.changed.Notify,
+		WakeOn: master.NodesChanged | master.ReportsChanged | master.AppsChanged | master.PlansChanged,
+	})
+	return s
+}
+
+func (s *server) get(_ context.Context, _ auth.Principal, name string) (Replacement, error) {
+	p, running, err := s.planFor(name)
+	n, listed := s.listed(p.Old.ID)
+	return Replacement{Old: p.Old, Removed: !listed || n.Status == topology.StatusTerminating, Operation: running}, err
+}
+
+func (s *server) start(ctx context.Context, author auth.Principal, r ReplaceRequest) (Replacement, error) {
+	p, id, refusal := s.planFor(r.Node)
+	if id == "" {
+		var err error
+		id, err = s.operations.Start(ctx, author, operation.Request{
+			ID: r.ID, Kind: kind, Summary: "replace node " + r.Node,
+			Plan: func() (any, error) { return p, refusal },
+		})
+		if err != nil {
+			return Replacement{}, err
+		}
 	}
-	saved, err := load(o.File)
+	nameIsFree := func(o operation.Record) bool { return checkpointOf(o).Removed }
+	o, err := s.operations.Await(ctx, id, nameIsFree)
 	if err != nil {
-		return nil, err
+		return Replacement{}, err
 	}
-	stillListed := slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.ID == saved.ID })
-	if saved.ID != "" && !stillListed {
-		return &Replacement{Old: saved, Removed: true, opts: o}, nil
+	if !nameIsFree(o) || o.State == operation.Canceled {
+		return Replacement{}, o.Err()
+	}
+	return Replacement{Old: planOf(o).Old, Removed: true, Operation: id}, nil
+}
+
+// planFor returns the plan for replacing the node with a name or ID, and the ID of the operation that is doing so.
+func (s *server) planFor(ref string) (_ plan, running string, _ error) {
+	earlier, hasEarlier := s.latest(ref)
+	if hasEarlier && earlier.State == operation.Running {
+		return planOf(earlier), earlier.ID, nil
 	}
 
-	i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == o.Node || n.Called(o.Node) })
-	if i < 0 {
-		return nil, api.NotFoundf("node %q not found", o.Node).
+	n, err := s.Cluster.Node(ref)
+	if err != nil {
+		err = api.NotFoundf("node %q not found", topology.Shorten(ref)).
 			WithHint("if it was already removed, run `piccolo node add %s=USER@HOST`, with --role master for a master",
-				o.Node)
+				topology.Shorten(ref))
+	} else if err = checkDead(n, s.Now()); err == nil {
+		return plan{Old: n, Services: s.servicesOf(n)}, "", nil
 	}
-	old := nodes[i]
-	if old.Status == topology.StatusTerminating {
-		return &Replacement{Old: old, Removed: true, opts: o}, nil
+	if !hasEarlier {
+		return plan{}, "", err
 	}
-	if err := checkDead(old, o.Now()); err != nil {
-		return nil, err
+
+	// The user repeats a command that has failed or was interrupted, and whose operation has ended meanwhile.
+	p := planOf(earlier)
+	p.Configured = p.Configured || checkpointOf(earlier).Configured
+	_, stillListed := s.listed(p.Old.ID)
+	justCompleted := n.ID != "" && !n.Lost() && s.Now().Sub(earlier.EndedAt).Abs() < joinTimeout
+	if stillListed || p.Configured && !justCompleted {
+		return plan{}, "", err
 	}
-	return &Replacement{Old: old, opts: o}, nil
+	return p, "", nil
+}
+
+// latest returns the newest replacement of the node with a name or ID.
+func (s *server) latest(ref string) (operation.Record, bool) {
+	for _, o := range s.operations.Records() {
+		if o.Kind != kind {
+			continue
+		}
+		if old := planOf(o).Old; old.ID == ref || old.Called(ref) {
+			return o, true
+		}
+	}
+	return operation.Record{}, false
+}
+
+func planOf(o operation.Record) (p plan) {
+	_ = json.Unmarshal(o.Plan, &p) // this package has encoded it
+	return p
+}
+
+func checkpointOf(o operation.Record) (c checkpoint) {
+	_ = json.Unmarshal(o.Checkpoint, &c) // there may be none yet
+	return c
+}
+
+// listed returns the node with an ID.
+func (s *server) listed(id string) (topology.Node, bool) {
+	for _, n := range s.Cluster.Nodes() {
+		if n.ID == id {
+			return n, true
+		}
+	}
+	return topology.Node{}, false
 }
 
 func checkDead(n topology.Node, now time.Time) error {
 	switch {
+	case n.Status == topology.StatusTerminating:
 	case n.Status == topology.StatusPending:
 		return api.Conflictf("cannot replace node %s: it is waiting for approval", n.Name).
 			WithHint("run `piccolo node rm %s` to reject it", n.Name)
@@ -96,101 +196,17 @@ func checkDead(n topology.Node, now time.Time) error {
 	return nil
 }
 
-// Remove removes the old node, unless it has returned since Open, and waits until its name is free.
-func (r *Replacement) Remove(ctx context.Context) error {
-	if err := save(r.opts.File, r.Old); err != nil {
-		return fmt.Errorf("save the settings of node %s: %w", r.Old.Name, err)
-	}
-	attempt := func() (op.None, error) {
-		err := r.tryRemove(ctx)
-		if err != nil && api.Classify(err).Kind != api.KindUnavailable {
-			err = backoff.Permanent(err)
-		}
-		return op.None{}, err
-	}
-	pause := backoff.NewConstantBackOff(releasePause)
-	_, err := backoff.Retry(ctx, attempt, backoff.WithBackOff(pause), backoff.WithMaxElapsedTime(releaseTimeout))
-	return backoff.LastError(err)
-}
-
-// tryRemove requests the removal if necessary. It returns nil only if the old node is no longer listed.
-func (r *Replacement) tryRemove(ctx context.Context) error {
-	nodes, err := api.ListNodes.Call(ctx, r.opts.Cluster, op.None{})
-	if err != nil {
-		return err
-	}
-	i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == r.Old.ID })
-	if i < 0 {
-		return nil
-	}
-	if nodes[i].Status != topology.StatusTerminating {
-		if err := checkDead(nodes[i], r.opts.Now()); err != nil {
-			_ = os.Remove(r.opts.File) // Open ignores the file while the node is listed
-			return err
-		}
-		if _, err := api.RemoveNode.Call(ctx, r.opts.Cluster, r.Old.ID); err != nil {
-			return err
+// servicesOf returns the services that have an instance on a node, or are pinned to it.
+func (s *server) servicesOf(n topology.Node) (refs []string) {
+	for _, app := range s.Apps() {
+		instances := s.Status().Instances(app.Name)
+		for _, service := range app.Services {
+			pin := service.Placement.Node
+			isThere := func(i workload.InstanceStatus) bool { return i.Service == service.Name && i.Node == n.ID }
+			if pin != "" && n.Called(pin) || slices.ContainsFunc(instances, isThere) {
+				refs = append(refs, app.Name+"/"+service.Name)
+			}
 		}
 	}
-	return api.Unavailablef("node %s is still being removed", r.Old.Name).WithHint("repeat the command later")
-}
-
-// Finish gives the new node the settings that a join cannot set, and ends the replacement.
-func (r *Replacement) Finish(ctx context.Context) error {
-	successor, err := api.GetNode.Call(ctx, r.opts.Cluster, r.Old.Name)
-	if err != nil {
-		return err
-	}
-	var patches []api.NodePatch
-	if patch, needed := r.portsPatch(successor); needed {
-		patches = append(patches, patch)
-	}
-	// Apps may be pinned to a former name, and a node gets one only by being renamed.
-	for _, former := range r.Old.FormerNames {
-		patches = append(patches, api.NodePatch{Name: &former}, api.NodePatch{Name: &r.Old.Name})
-	}
-	for _, patch := range patches {
-		change := api.NodeChange{Node: successor.ID, Patch: patch}
-		if _, err := api.PatchNode.Call(ctx, r.opts.Cluster, change); err != nil {
-			return err
-		}
-	}
-	return os.Remove(r.opts.File)
-}
-
-// portsPatch returns the patch that gives the successor the ports that the user had listed for the old node.
-func (r *Replacement) portsPatch(successor topology.Node) (patch api.NodePatch, needed bool) {
-	if r.Old.Ports != "" {
-		patch.Ports = &r.Old.Ports
-	}
-	if listed := r.Old.PublicPorts; listed != "" && listed != topology.Unlisted && listed != successor.PublicPorts {
-		patch.PublicPorts = &r.Old.PublicPorts
-	}
-	return patch, patch.Ports != nil || patch.PublicPorts != nil
-}
-
-// load returns the saved node, or the zero value if there is none.
-func load(file string) (n topology.Node, err error) {
-	text, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		return n, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &n)
-	}
-	if err != nil {
-		return n, api.Invalidf("cannot resume the replacement: %w", err).WithHint("delete %s to start again", file)
-	}
-	return n, nil
-}
-
-func save(file string, n topology.Node) error {
-	text, err := json.Marshal(n)
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
-		return err
-	}
-	return renameio.WriteFile(file, text, 0o600, renameio.WithTempDir(filepath.Dir(file)))
+	return refs
 }

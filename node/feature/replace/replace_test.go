@@ -1,95 +1,192 @@
 package replace
 
 import (
-	"os"
-	"path/filepath"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/master/apps"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
-// start returns a cluster with the running sub attic, and the options to replace it.
-func start(t *testing.T) (*featuretest.Cluster, *featuretest.Node, Options) {
-	c := featuretest.Start(t)
-	return c, c.Join("attic").Run(), Options{
-		Cluster: c.As(auth.RoleAdmin),
-		Node:    "attic",
-		File:    filepath.Join(t.TempDir(), "piccolo", "replace.json"),
-		Now:     c.Now,
+type cluster struct {
+	*featuretest.Cluster
+	t     *testing.T
+	admin op.Doer
+	// old is the running sub attic.
+	old *featuretest.Node
+	// pulling keeps the instances on the successor from running.
+	pulling atomic.Bool
+}
+
+func start(t *testing.T) *cluster {
+	t.Parallel()
+	c := &cluster{t: t}
+	c.Cluster = featuretest.Start(t, func(h *feature.Host) { serve(h).stallTime = 2 * time.Second })
+	c.admin = c.As(auth.RoleAdmin)
+	c.old = c.Join("attic").Run()
+	return c
+}
+
+func (c *cluster) kill() {
+	c.old.Lose()
+	c.Skip(minLost)
+}
+
+// begin starts or continues a replacement, as from a machine that knows nothing about it, and returns its ID.
+func (c *cluster) begin(name string, wantRemoved bool) string {
+	c.t.Helper()
+	r, err := Get.Call(c.t.Context(), c.admin, name)
+	c.Must(err)
+	if r.Removed != wantRemoved || r.Old.ID != c.old.ID {
+		c.t.Fatalf("got %+v, want the old node with Removed = %t", r, wantRemoved)
+	}
+	r, err = Start.Call(c.t.Context(), c.admin, ReplaceRequest{Node: name})
+	c.Must(err)
+	return r.Operation
+}
+
+func (c *cluster) outcome(id string) error {
+	o, err := operation.Follow(c.t.Context(), c.admin, id)
+	c.Must(err)
+	return o.Err()
+}
+
+func (c *cluster) report(p workload.Plan, r *workload.Report) {
+	for _, i := range p.Instances {
+		s := workload.InstanceStatus{
+			ID: i.ID, App: i.App, Service: i.Service, Slot: i.Slot, Revision: i.Revision, State: workload.StateRunning,
+		}
+		if c.pulling.Load() {
+			s.State = workload.StatePulling
+		}
+		r.Instances = append(r.Instances, s)
 	}
 }
 
-func TestLiveNodeIsNeverRemoved(t *testing.T) {
-	c, node, o := start(t)
-	_, err := Open(t.Context(), o)
-	c.WantError(err, api.KindConflict, "it is alive")
+// deploy runs a service that is pinned to the old node.
+func (c *cluster) deploy(mounts ...workload.Mount) {
+	c.old.Report(func(p workload.Plan, r *workload.Report) {
+		c.report(p, r)
+		if len(mounts) > 0 {
+			r.Volumes = []string{"piccolo-shop-data"}
+		}
+	})
+	update := workload.Update{Parallelism: 1, FailureAction: workload.FailurePause}
+	service := workload.Service{
+		Name: "db", Mode: workload.ModeReplicated, Replicas: 1, Update: update, Rollback: update,
+		Spec: workload.ContainerSpec{Image: "localhost/db:1", Mounts: mounts},
+	}
+	service.Placement.Node = "attic"
+	app := workload.App{Name: "shop", Services: []workload.Service{service}, Volumes: map[string]workload.Volume{"data": {}}}
+	_, _, err := c.Master.Apps().PutApp(c.t.Context(), app, apps.Change{By: "test", Reason: "deploy"})
+	c.Must(err)
+	runtest.Until(c.t, "the service runs", c.runs)
+}
 
-	node.Lose()
-	_, err = Open(t.Context(), o)
-	c.WantError(err, api.KindConflict, "less than a minute ago")
+func (c *cluster) runs() bool { return c.Master.Apps().Apps()[0].Services[0].Good == 1 }
+
+func TestLiveNodeIsNeverRemoved(t *testing.T) {
+	c := start(t)
+	refused := func(why string) {
+		t.Helper()
+		_, err := Get.Call(t.Context(), c.admin, "attic")
+		c.WantError(err, api.KindConflict, why)
+		_, err = Start.Call(t.Context(), c.admin, ReplaceRequest{Node: "attic"})
+		c.WantError(err, api.KindConflict, why)
+	}
+	refused("it is alive")
+	c.old.Lose()
+	refused("less than a minute ago")
 
 	c.Skip(minLost)
-	r, err := Open(t.Context(), o)
+	_, err := Get.Call(t.Context(), c.admin, "attic")
 	c.Must(err)
-	node.Run()
-	runtest.Until(t, "the node is back", func() bool { return !node.Record().Lost() })
-	c.WantError(r.Remove(t.Context()), api.KindConflict, "it is alive")
-	if got := node.Record().Status; got != topology.StatusReady {
+	_, err = Start.Call(t.Context(), c.As(auth.RoleOperator), ReplaceRequest{Node: "attic"})
+	c.WantError(err, api.KindDenied, "nodes:write")
+	c.old.Run()
+	refused("it is alive")
+	if got := c.old.Record().Status; got != topology.StatusReady {
 		t.Errorf("status of the returned node = %q, want Ready", got)
 	}
 }
 
 func TestInterruptedReplacementKeepsTheSettings(t *testing.T) {
-	c, node, o := start(t)
+	c := start(t)
 	patch := api.NodePatch{
-		Name:   new("loft"),
-		Labels: map[string]*string{"disk": new("ssd")},
-		Ports:  new(topology.PortList("80")),
+		Name:        new("loft"),
+		Labels:      map[string]*string{"disk": new("ssd")},
+		Ports:       new(topology.PortList("80")),
+		PublicPorts: new(topology.NoPorts),
 	}
-	patch.PublicPorts = new(topology.NoPorts)
-	_, err := api.PatchNode.Call(t.Context(), o.Cluster, api.NodeChange{Node: node.ID, Patch: patch})
+	_, err := api.PatchNode.Call(t.Context(), c.admin, api.NodeChange{Node: c.old.ID, Patch: patch})
 	c.Must(err)
-	o.Node = "loft"
-	node.Lose()
-	c.Skip(minLost)
-	attempt := func(wantRemoved bool) *Replacement {
-		t.Helper()
-		r, err := Open(t.Context(), o)
-		c.Must(err)
-		if r.Removed != wantRemoved || r.Old.ID != node.ID || r.Old.Labels["disk"] != "ssd" {
-			t.Fatalf("got %+v with Removed = %t, want the old node and %t", r.Old, r.Removed, wantRemoved)
-		}
-		c.Must(r.Remove(t.Context()))
-		return r
+	c.kill()
+
+	first := c.begin("loft", false)
+	if again := c.begin("loft", true); again != first {
+		t.Errorf("the repeated command has started operation %s beside %s", again, first)
+	}
+	_, err = operation.Cancel.Call(t.Context(), c.admin, first)
+	c.Must(err)
+	c.WantError(c.outcome(first), api.KindConflict, "canceled")
+	if r, err := Get.Call(t.Context(), c.admin, "loft"); r.Old.Labels["disk"] != "ssd" {
+		t.Errorf("after the end of the operation: got %+v and %v, want the old labels", r, err)
 	}
 
-	attempt(false)
-	attempt(true)
+	second := c.begin("loft", true)
 	successor := c.Join("loft").Run()
-	c.Must(attempt(true).Finish(t.Context()))
+	c.Must(c.outcome(second))
 	if got := successor.Record(); got.Name != "loft" || !got.Called("attic") || got.Ports != "80" {
 		t.Errorf("got %+v, want loft with the former name attic and port 80", got)
 	}
 	if got := successor.Record().PublicPorts; got != topology.NoPorts {
 		t.Errorf("public ports = %q, want none", got)
 	}
-	_, err = Open(t.Context(), o)
-	c.WantError(err, api.KindConflict, "it is alive")
+
+	c.Must(c.outcome(c.begin("loft", true))) // the command was interrupted just before its end
+	c.Skip(joinTimeout)
+	_, err = Get.Call(t.Context(), c.admin, "loft")
+	c.WantError(err, api.KindConflict, "cannot replace node loft")
 }
 
-func TestNodeStaysIfItsSettingsCannotBeSaved(t *testing.T) {
-	c, node, o := start(t)
-	node.Lose()
-	c.Skip(minLost)
-	r, err := Open(t.Context(), o)
-	c.Must(err)
-	c.Must(os.WriteFile(filepath.Dir(o.File), nil, 0o600))
-	err = r.Remove(t.Context())
-	if status := node.Record().Status; err == nil || status != topology.StatusNotReady {
-		t.Errorf("got error %v and status %q, want an error and NotReady", err, status)
+func TestReplacementEndsWhenTheServicesRun(t *testing.T) {
+	c := start(t)
+	c.deploy()
+	c.kill()
+	id := c.begin("attic", false)
+	c.pulling.Store(true)
+	successor := c.Join("attic")
+	successor.Report(c.report)
+	successor.Run()
+	runtest.Until(t, "the operation waits for the service", func() bool {
+		o, _ := operation.Get.Call(t.Context(), c.admin, id)
+		return o.Progress != nil && o.Progress.Text == "starting the services"
+	})
+	c.pulling.Store(false)
+	successor.Report(c.report)
+	if err := c.outcome(id); err != nil || !c.runs() {
+		t.Errorf("the replacement ended with %v, and the service runs: %t", err, c.runs())
 	}
+}
+
+func TestReplacementNamesTheServiceThatWaitsForItsData(t *testing.T) {
+	c := start(t)
+	c.deploy(workload.Mount{Type: workload.MountVolume, Source: "data", Target: "/data"})
+	c.kill()
+	id := c.begin("attic", false)
+	successor := c.Join("attic")
+	successor.Report(c.report)
+	successor.Run()
+	err := c.outcome(id)
+	t.Log(err)
+	c.WantError(err, api.KindConflict, "node attic has been replaced, but shop/db is down")
 }

@@ -2,18 +2,17 @@ package boardcmd
 
 import (
 	"context"
-	"fmt"
-	"net/url"
-	"path/filepath"
 	"slices"
 
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/install/provision"
+	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/feature/replace"
 	"piccolo.io/piccolo/topology"
 )
@@ -30,7 +29,8 @@ func (a *Commands) ReplaceCommand() kit.Command {
 		Usage:    "replace a dead node with a new board over SSH",
 		Help: "Sets up the board like `piccolo node add`, removes the dead node, and joins the board with that " +
 			"node's name, role and labels. Services whose data was only on the dead node wait until you restore it. " +
-			"If the command is interrupted, run it again on the same machine.",
+			"The command ends when the node's services run again, and fails if one of them waits. " +
+			"If it is interrupted, run it again on any machine.",
 		Examples: []string{"piccolo node replace board-2 pi@10.0.0.12"},
 		Flags:    append(flags, kit.YesFlag()),
 		Run:      a.replaceNode,
@@ -47,7 +47,8 @@ func (a *Commands) replaceNode(c *ucli.Context, conn *client.HTTP, arg []string)
 		return api.Invalidf("the new board takes the name of the node that it replaces").
 			WithHint("omit %s=", board.Name)
 	}
-	r, cluster, err := a.openReplacement(c.Context, conn, arg[0])
+	request := replace.ReplaceRequest{Node: arg[0]}
+	r, cluster, err := openReplacement(c.Context, conn, &request)
 	if err != nil {
 		return explainLostMasters(c.Context, conn, err)
 	}
@@ -67,55 +68,80 @@ func (a *Commands) replaceNode(c *ucli.Context, conn *client.HTTP, arg []string)
 	o.Join = joinable{conn}
 	o.JoinID = cluster.ID
 	o.Name = cluster.Name
-	o.Replaces = &provision.Predecessor{Node: r.Old, Remove: r.Remove}
+	var started replace.Replacement
+	start := func(ctx context.Context) (err error) {
+		started, err = replace.Start.Call(ctx, conn, request)
+		return err
+	}
+	o.Replaces = &provision.Predecessor{Node: r.Old, Remove: start}
 	report, err := provision.Run(c.Context, o)
 	if err != nil {
 		return err
 	}
-	if report.Boards[0].State == provision.StateReady {
-		if err := r.Finish(c.Context); err != nil {
-			return api.Unavailablef("node %s has joined, but its replacement is not complete: %w", r.Old.Name, err).
-				WithHint("run the same command again")
-		}
-		if nodes, err := conn.Nodes(c.Context); err == nil {
-			a.RenewMasters(nodes.Value)
+	if err := a.printInstalled(InstallOutput{Report: report}); err != nil {
+		return err
+	}
+	if report.Boards[0].State != provision.StateReady || c.Bool("dry-run") {
+		return nil
+	}
+
+	if nodes, err := conn.Nodes(c.Context); err == nil {
+		a.RenewMasters(nodes.Value)
+	}
+	if started.Operation == "" { // the board has joined in an earlier run
+		if err := start(c.Context); err != nil {
+			return err
 		}
 	}
-	return a.printInstalled(InstallOutput{Report: report})
+	return a.followReplacement(c.Context, conn, started.Operation)
 }
 
-func (a *Commands) openReplacement(
-	ctx context.Context, conn *client.HTTP, node string,
-) (r *replace.Replacement, cluster topology.ClusterTopology, err error) {
-	if err := topology.ValidateName(node); err != nil {
-		return nil, cluster, api.Invalidf("NODE: %w", err)
+// followReplacement waits until the leader has completed a replacement.
+func (a *Commands) followReplacement(ctx context.Context, conn *client.HTTP, id string) error {
+	steps := &kit.StepPrinter{Session: a.Session}
+	defer steps.Show(op.Progress{})
+	showServices := func(p op.Progress) {
+		if p.Text == replace.StartingServices { // the installer has shown the earlier steps
+			steps.Show(p)
+		}
 	}
-	if a.ContextsPath() == "" {
-		return nil, cluster, api.Invalidf("cannot save the old node's settings: HOME is not set")
+	o, err := operation.Follow(op.WithProgress(ctx, showServices), conn, id)
+	if err != nil {
+		e := *kit.Classify(err)
+		return e.WithHint("the replacement continues: run `piccolo operation watch %s`", id)
+	}
+	return o.Err()
+}
+
+// openReplacement checks that the node of a request can be replaced, and gives the request its ID.
+func openReplacement(
+	ctx context.Context, conn *client.HTTP, request *replace.ReplaceRequest,
+) (r replace.Replacement, cluster topology.ClusterTopology, err error) {
+	if err := topology.ValidateName(request.Node); err != nil {
+		return r, cluster, api.Invalidf("NODE: %w", err)
 	}
 	if _, err := conn.Tokens(ctx); err != nil { // needs a quorum, and the permission to add nodes
-		return nil, cluster, err
+		return r, cluster, err
 	}
 	status, err := conn.Status(ctx)
 	if err != nil {
-		return nil, cluster, err
+		return r, cluster, err
 	}
-	cluster = status.Value.Cluster
-	file := fmt.Sprintf("replace-%s-%s.json", url.PathEscape(cluster.ID), node)
-	r, err = replace.Open(ctx, replace.Options{
-		Cluster: conn,
-		Node:    node,
-		File:    filepath.Join(filepath.Dir(a.ContextsPath()), file),
-		Now:     a.Now,
-	})
-	return r, cluster, err
+	if request.ID, err = operation.NewID(ctx, conn, "`piccolo node replace`"); err != nil {
+		return r, cluster, err
+	}
+	r, err = replace.Get.Call(ctx, conn, request.Node)
+	if r.Old.ID != "" {
+		request.Node = r.Old.Name // an ID would no longer name anything after the removal
+	}
+	return r, status.Value.Cluster, err
 }
 
 // confirmReplacement shows what the removal means for the node's data, also with --yes, and asks for consent.
 func (a *Commands) confirmReplacement(
 	c *ucli.Context,
 	conn *client.HTTP,
-	r *replace.Replacement,
+	r replace.Replacement,
 	address string,
 ) error {
 	name := display.Sanitize(r.Old.Name)
