@@ -53,6 +53,7 @@ func (a *app) commands() []kit.Command {
 			a.containers.ExecCommand(),
 			a.cluster.EventsCommand(),
 		},
+		placeOf("operation"),
 		placeOf("forecast"),
 		a.cluster.AlertCommands(),
 		placeOf("user"),

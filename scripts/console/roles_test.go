@@ -57,6 +57,7 @@ func screens(node string) []screen {
 		{"#/logs?app=shop", "Logs", operators, "shop", nil},
 		{"#/terminal", "", withExec, "shop", nil},
 		{"#/events", "Events", readers, "shop", nil},
+		{"#/operations", "Operations", readers, "No operations found.", nil},
 		{"#/alerts", "Alerts", readers, hostile, map[string]string{
 			"Acknowledge Rule/hot": unlimited, "Silence Rule/hot": unlimited, "Add a silence": operators,
 			"End the silence for app shop": operators, "End the silence for kind": unlimited, "Test phone": admins,

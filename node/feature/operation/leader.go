@@ -270,7 +270,7 @@ func (l *leader) report(id string, p op.Progress) {
 	l.changed.Notify()
 }
 
-// stepsSince returns the progress that follows shown.
+// stepsSince returns the progress that follows shown. Every client gets the earlier steps too, because some are warnings.
 func (l *leader) stepsSince(id string, shown step) (steps []step) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

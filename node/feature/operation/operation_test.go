@@ -17,7 +17,6 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
-	"piccolo.io/piccolo/node/feature/users"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
@@ -214,37 +213,28 @@ func TestOperationsRespectTheRightsOnTheirApp(t *testing.T) {
 	}
 }
 
-func TestRevokedCredentialCancelsItsOperation(t *testing.T) {
-	c := start(t, (*cluster).pause, users.Serve)
-	ctx, admin := t.Context(), c.As(auth.RoleAdmin)
-	var key struct{ ID, Key string }
-	request := json.RawMessage(`{"name":"ci","rights":{"role":"operator"}}`)
-	_, err := admin.Do(ctx, "POST", "/api/v1/keys", request, &key)
-	c.Must(err)
-
-	for id, credential := range map[string]struct {
-		bearer string
-		revoke func()
-	}{
-		"token": {c.Token.Reveal(), c.RevokeToken},
-		"key": {key.Key, func() {
-			_, err := api.RemoveKey.Call(ctx, admin, key.ID)
-			c.Must(err)
-		}},
-	} {
-		author, err := c.Master.Authenticate(ctx, credential.bearer)
-		c.Must(err)
-		wait := c.begin(ctx, author, paint(id))
-		c.awaitStep("paused")
-		record, _ := c.s.find(id)
-		c.s.leader.Load().cancelIfRevoked(record)
-		if record, _ = c.s.find(id); record.CancelReason != "" {
-			t.Fatalf("the operation of a valid %s was %s", id, record.CancelReason)
+func TestAuthorsLossOfRightsCancelsTheOperation(t *testing.T) {
+	var revoked, limited atomic.Bool
+	c := start(t, (*cluster).pause, func(h *feature.Host) {
+		h.Reauthenticate = func(_ context.Context, p auth.Principal) (auth.Principal, error) {
+			switch {
+			case p.TokenID == "revoked" && revoked.Load():
+				return auth.Principal{}, auth.ErrUnauthenticated
+			case p.TokenID == "limited" && limited.Load():
+				return auth.Holder(p.ID, auth.Rights{Role: auth.RoleOperator, Apps: []string{"blog"}}), nil
+			}
+			return p, nil
 		}
-		credential.revoke()
+	})
+	for id, change := range map[string]*atomic.Bool{"revoked": &revoked, "limited": &limited} {
+		author := anna
+		author.TokenID = id
+		wait := c.begin(t.Context(), author, paint(id))
+		c.awaitStep("paused")
+		change.Store(true)
 		c.Skip(recheckInterval)
-		_, err = wait()
-		c.WantError(err, api.KindConflict, "has lost the key")
+		_, err := wait()
+		c.WantError(err, api.KindConflict, "has lost the key or the permission")
 	}
 }
 

@@ -326,7 +326,9 @@ func (c *interruptedUpload) Stream(ctx context.Context, method, path string, in,
 func TestImportFromAPipeThroughAFollowerOutlastsAnInterruption(t *testing.T) {
 	c, on, _, _ := startBackedUpShop(t)
 	leader, _, _ := c.Serve()
-	toLeader := &http.Transport{TLSClientConfig: c.ClientTLS(c.Main)}
+	config := c.ClientTLS(c.Main)
+	config.NextProtos = []string{"http/1.1"} // as the daemon does
+	toLeader := &http.Transport{TLSClientConfig: config}
 	t.Cleanup(toLeader.CloseIdleConnections)
 	_, socket, _ := c.Serve(func(o *rest.Options) {
 		o.Handler = c.Handler(func(o *rest.HandlerOptions) {

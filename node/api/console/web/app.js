@@ -20,6 +20,7 @@ const pages = [
   { name: 'network', label: 'Network', needs: 'apps:read', on: everyApp, icon: 'M4 8h16l-4-4M20 16H4l4 4' },
   { name: 'upgrades', label: 'Upgrades', needs: 'upgrades:read', icon: 'm6 12 6-6 6 6M6 18l6-6 6 6' },
   { name: 'events', label: 'Events', group: true, needs: 'events:read', icon: 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18M12 7v5l3 2' },
+  { name: 'operations', label: 'Operations', needs: 'apps:read', icon: 'M4 12h14M13 6l6 6-6 6' },
   { name: 'alerts', label: 'Alerts', needs: 'nodes:read', icon: 'M4 17h16l-2-3v-4a6 6 0 0 0-12 0v4zM10 21h4' },
   { name: 'users', label: 'Users', needs: 'users:read', icon: 'M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21c1-7 15-7 16 0' },
   { name: 'audit', label: 'Audit', needs: 'audit:read', icon: 'm12 3 8 3v6c0 5-4 8-8 9-4-1-8-4-8-9V6zM9 12l2 2 4-4' },

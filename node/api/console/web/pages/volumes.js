@@ -13,6 +13,9 @@ const refOf = (v) => (v.app ? `${v.app}/${v.volume}` : v.name);
 const pathOf = (ref) => `/volumes/${encodeURIComponent(ref)}`;
 const bytes = (n) => (n === undefined ? '' : size(n));
 
+// With an ID, an operation continues if this page is closed. A master of version 1.0 would refuse the parameter.
+const newOperation = (nodes) => (nodes.some((n) => n.role === 'master' && n.format < 6) ? '' : `?id=${crypto.randomUUID().slice(-12)}`);
+
 // The stream includes neither volumes nor backups, so poll for them.
 const useRefresh = (milliseconds) => [useCluster().alerts, useTick(milliseconds)];
 
@@ -77,9 +80,10 @@ function List() {
 
 function Actions({ id, volume: { disk, copies }, done }) {
   const here = disk?.writer ?? copies.find((c) => !c.old)?.node_name;
-  const others = useCluster().nodes.filter((n) => n.name !== here);
+  const { nodes } = useCluster();
+  const others = nodes.filter((n) => n.name !== here);
   const move = async (form) => {
-    const moved = await call('POST', `${pathOf(id)}/move`, { node: form.get('node') });
+    const moved = await call('POST', `${pathOf(id)}/move${newOperation(nodes)}`, { node: form.get('node') });
     done(`Moved ${moved.volumes.join(', ')} to ${moved.to}.`);
   };
   const snapshot = async (form) => {
@@ -89,7 +93,7 @@ function Actions({ id, volume: { disk, copies }, done }) {
   return html`
     ${others.length > 0 && html`
       <${ConfirmButton} label="Move" title="Move ${id}?" run=${move}
-        effect=${disk ? 'Its services stop briefly, once the destination has a copy.' : 'Its services stop while the files are copied. Keep this page open until then. The old files are kept.'}>
+        effect=${disk ? 'Its services stop briefly, once the destination has a copy.' : 'Its services stop while the files are copied. The old files are kept.'}>
         <${Select} label="To" name="node" options=${[['', 'The best node'], ...named(others)]} />
       <//>`}
     ${disk && html`
@@ -130,15 +134,16 @@ const RemoveSnapshot = ({ id, name, done }) => html`
 
 // Restore returns a disk to a snapshot, or to a second within a range of its history.
 function Restore({ id, point: { name, from, to }, done }) {
+  const { nodes } = useCluster();
   const run = async (form) => {
-    const restored = await call('POST', '/restores', { volume: id, ...(name ? { snapshot: name } : { at: withOffset(form.get('at')) }) });
+    const restored = await call('POST', `/restores${newOperation(nodes)}`, { volume: id, ...(name ? { snapshot: name } : { at: withOffset(form.get('at')) }) });
     const [{ time, snapshot }] = restored;
     const state = name ? `snapshot ${name}` : `its state of ${new Date(time).toLocaleString()}`;
     done(`Restored ${restored.map((r) => r.volume).join(', ')} to ${state}.${snapshot ? ` Snapshot ${snapshot} has the previous contents.` : ''}`);
   };
   return html`
     <${ConfirmButton} label="Restore" name="Restore ${name ? `snapshot ${name}` : 'a time'}" title="Restore ${id}${name ? ` to snapshot ${name}` : ''}?" danger run=${run}
-      effect="This also restores the other volumes on the same disk. Their services stop meanwhile, and the present contents are kept as a snapshot. Keep this page open until the restore ends.">
+      effect="This also restores the other volumes on the same disk. Their services stop meanwhile, and the present contents are kept as a snapshot.">
       ${!name && html`<${Field} label="Time" hint="In this device's time zone." name="at" type="datetime-local" step="1" required min=${localTime(Date.parse(from))} defaultValue=${localTime(Date.parse(to))} />`}
     <//>`;
 }
