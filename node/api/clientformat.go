@@ -28,6 +28,10 @@ func (s *Service) keepsUnknown(ctx context.Context, app workload.App) error {
 		return nil
 	}
 	_, before, _ := s.AppRecords.App(app.Name) // zero for a new app
+	if 0 < format && format < fetchedFormat && mayBeFetched(before) {
+		return Conflictf("deploy %s: this client takes a fetched project for a complete one, "+
+			"and would remove the files that were not fetched", app.Name).WithHint("upgrade the client")
+	}
 	needs := requiredOfClient(before.WithoutAssigned())
 	if needs.Format <= max(format, requiredOfClient(app).Format) {
 		return nil
@@ -36,6 +40,16 @@ func (s *Service) keepsUnknown(ctx context.Context, app workload.App) error {
 		app.Name, needs.Key).
 		WithHint("upgrade the client; to remove the settings on purpose, send the header %s: %d",
 			FormatHeader, needs.Format)
+}
+
+// fetchedFormat is the first format whose clients recognize a fetched project.
+const fetchedFormat = 5
+
+// mayBeFetched reports whether an app has a project that can be fetched, with a read-only directory.
+func mayBeFetched(app workload.App) bool {
+	isDirectory := func(u workload.SecretUse) bool { return u.Directory }
+	hasDirectory := func(s workload.Service) bool { return slices.ContainsFunc(s.Spec.Secrets, isDirectory) }
+	return app.ProjectID != "" && slices.ContainsFunc(app.Services, hasDirectory)
 }
 
 // safeguardFormat is the first format with the settings that protect an app's data and limit its traffic.

@@ -80,6 +80,11 @@ func (s *Service) rollBackApp(ctx context.Context, p auth.Principal, r RollbackR
 	if err := s.mayRun(ctx, p, old); err != nil {
 		return Deployment{}, err
 	}
+	if s.Hooks.CheckRollback != nil {
+		if err := s.Hooks.CheckRollback(ctx, old); err != nil {
+			return Deployment{}, err
+		}
+	}
 	kept := append(s.keptVolumes(old), s.joinedNetworks(old)...)
 	var notes []string
 	edit := func(app *workload.App) error {

@@ -101,7 +101,7 @@ func TestUpdateKeepsTheOtherLinesOfEnv(t *testing.T) {
 	c.edit("", map[string]string{".env": "TZ=Europe/Rome\n"}, 200, "")
 	first.expect(update, 0, ".env: differs", "")
 	first.wantFile(".env", merged)
-	first.expect("deploy -d "+first.path, 0, "revision 4", "undoes the change to .env")
+	first.expect("deploy -d --yes "+first.path, 0, "revision 4", "undoes the change to .env")
 
 	c.edit("", map[string]string{".env": "TZ=Europe/Rome\nVAULT=own\n", "compose.yaml": uses("V: $VAULT")}, 200, "")
 	first.expect(update, 0, ".env: changed here and in the cluster", "")

@@ -319,14 +319,15 @@ func TestKeptProjectChangesAreNotUndoneSilently(t *testing.T) {
 	first.wantFile("web.conf", "phone\n")
 	first.wantFile("web.env", "LEVEL=warn\n")
 
-	first.expect("deploy -d "+first.path, 0, "revision 3", "undoes the change to web.env by")
+	first.expect("deploy -d "+first.path, 4, "", "undoes the change to web.env by")
+	first.expect("deploy -d --yes "+first.path, 0, "revision 3", "undoes the change to web.env by")
 	first.save("web.conf", "laptop\n")
 	first.deploy("revision 4")
 
 	second := c.fetch()
 	second.save("web.conf", "second\n")
 	second.deploy("revision 5")
-	first.expect("deploy -d "+first.path, 0, "revision 6", "undoes the change to web.conf by")
+	first.expect("deploy -d --yes "+first.path, 0, "revision 6", "undoes the change to web.conf by")
 
 	c.Must(os.RemoveAll(filepath.Join(second.dir, ".config", "piccolo", "projects"))) // as in a fresh clone
 	second.want(1, second.declineOnTerminal(), "", "undoes the change to web.conf by admin on")
@@ -358,12 +359,12 @@ func TestKeptProjectWarnsBeforeDroppingUnfetchedFiles(t *testing.T) {
 	second := c.fetch()
 	second.save("site/index.html", "two\n")
 	c.Must(os.Remove(second.path + "/.piccolo-project.json"))
-	const warning = "removes what was not fetched: site/large.txt, site/logo.png"
+	const warning = "removes site/large.txt, site/logo.png"
 	second.expect("deploy --dry-run "+second.path, 0, "site/logo.png", warning)
 
 	c.Must(os.Remove(c.first.path + "/site/logo.png"))
-	c.first.expect("deploy --dry-run "+c.first.path, 0, "site/logo.png", "")
-	if got := c.first.err.String(); strings.Contains(got, "not fetched") {
+	c.first.expect("deploy --dry-run "+c.first.path, 0, "site/logo.png", "this deploy removes site/logo.png")
+	if got := c.first.err.String(); strings.Contains(got, "fetched") {
 		t.Errorf("got %q, want no warning about a file that was deleted from the original", got)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// A new service with bind mounts is pinned to this node and gets its directories. An existing one keeps its node.
+// A new service with a host path is pinned to this node and gets its directories. An existing one keeps its node.
 func TestDeployPinsBindMounts(t *testing.T) {
 	b := newBench(t)
 	b.serve()
@@ -19,7 +19,7 @@ func TestDeployPinsBindMounts(t *testing.T) {
 		{"blog", "web of blog is pinned to board-2", false},
 		{"moved", "web of moved is pinned to board-1", true}, // its previous node was removed
 	} {
-		text := "name: " + c.app + "\nservices: {web: {image: 'localhost/web:1', volumes: ['./" + c.app + ":/data']}}\n"
+		text := "name: " + c.app + "\nservices: {web: {image: 'localhost/web:1', volumes: ['" + filepath.Join(b.dir, c.app) + ":/data']}}\n"
 		b.want(0, b.do(t.Context(), "deploy", "--detach", b.write("compose.yaml", text)), "", "")
 		got := "nothing is pinned"
 		select {

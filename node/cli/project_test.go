@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/cli/internal/appcmd"
-	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -102,7 +102,7 @@ func TestRunIsAlsoAppRun(t *testing.T) {
 }
 
 func TestDeploySelectedServices(t *testing.T) {
-	b, c := benchWith(t, func(*feature.Host) {})
+	b, c := benchWith(t, volume.Serve)
 	write := func(version int) {
 		b.write("shop/compose.yaml", fmt.Sprintf(`x-s: &s {image: "localhost/a:%d", scale: 0}
 services:

@@ -57,7 +57,7 @@ func TestEveryRouteEnforcesEveryRole(t *testing.T) {
 			"GET /operations, GET /operations/{id}, GET /operations/{id}/wait, " +
 			"GET /volumes/copies, GET /backups/status, GET /backups/targets, GET /health, GET /usage, GET /nodes/{name}/usage, GET /nodes/{name}/usage/services, GET /nodes/{name}/storage, GET /reboots, GET /upgrade, GET /upgrade/keys",
 		"voa": "GET /apps/{app}/rules/{service}/{name}, GET /apps/{app}/signals, GET /apps/{app}/paths, GET /apps/{app}/pulls, " +
-			"GET /apps/{app}/closed-ports, GET /volumes/{volume}/started, " +
+			"GET /cluster-apps/{app}/mounts, GET /apps/{app}/closed-ports, GET /volumes/{volume}/started, " +
 			"GET /volumes/{volume}, GET /backups/archives, GET /apps/{app}, GET /apps/{app}/revisions, GET /apps/{app}/diff, GET /nodes/{id}/plan, GET /nodes/{id}/drain, GET /nodes/{id}/drain/status, GET /apps/{name}/usage, GET /network, GET /addresses, GET /clusters, GET /clusters/{cluster}, GET /cluster-apps, GET /backups",
 		"loa": "GET /configs/{name}, GET /nodes/{id}/containers/{container}/logs, PUT /images, DELETE /silences/{id}, POST /operations/{id}/cancel, POST /console/deploy",
 		"oa": "PUT /apps/{app}, DELETE /apps/{app}, POST /apps/{app}/rollback, POST /apps/{app}/scale, POST /apps/{app}/pull, POST /apps/{app}/restart, POST /apps/{app}/stop, POST /apps/{app}/start, " +
@@ -78,6 +78,7 @@ func TestEveryRouteEnforcesEveryRole(t *testing.T) {
 		"POST /console/session", "DELETE /console/session", "GET /nodes/{id}/containers/{container}/terminal",
 	}
 	bodies := map[string]string{"PUT /apps/{app}": `{"name":"x"}`, "POST /restores": `{"volume":"x/x"}`, "POST /reboots": `{"nodes":["x"]}`, "PUT /cluster-apps/{app}": `{"app":{"name":"x"}}`}
+	bodies["POST /apps/{app}/paths/{name}/conversion"] = `{"from":"/x"}`
 	queries := map[string]string{
 		"GET /logs": "?app=x", "POST /apps/{app}/services/{service}/connect": "?port=1",
 		"POST /apps/{app}/paths/{name}/comparison": "?digest=1", "POST /apps/{app}/paths/{name}/deliveries": "?digest=1",

@@ -23,6 +23,7 @@ func (r *Requirement) need(format int, key string, used bool) {
 func (r *Requirement) instance(i Instance) {
 	adopted := func(m Mount) bool { return i.Volumes[m.Source].Adopted }
 	r.need(AnonymousFormat, "a protected anonymous volume", slices.ContainsFunc(i.Spec.Mounts, adopted))
+	r.need(6, "a read-only project file above 256 KiB", slices.ContainsFunc(i.Spec.Secrets, SecretUse.SingleFile))
 	r.need(6, "umask", i.Spec.Umask != "")
 	unnamed := func(use NetworkUse) bool { return use.NoServiceName }
 	r.need(6, "use_service_name_alias", slices.ContainsFunc(i.Spec.Networks, unnamed))

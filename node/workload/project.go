@@ -103,6 +103,16 @@ func (a App) Deliveries() map[string]string {
 // the secret holds Layers.
 const UploadMark, PrivateMark, LayersMark = ".piccolo-", "private-", "-layers"
 
+// SingleFileMark follows the hash in the name of a secret whose directory only carries a file that is too large for a
+// config. The container gets that file, which is called SingleFileName.
+const SingleFileMark, SingleFileName = "-file", "file"
+
+// SingleFile reports whether the secret's name has SingleFileMark.
+func (u SecretUse) SingleFile() bool {
+	at := strings.LastIndex(u.Name, UploadMark)
+	return u.Directory && at >= 0 && strings.Contains(u.Name[at:], SingleFileMark)
+}
+
 // Layers returns the image with the files of an app's secret that holds Layers, or "" for any other secret.
 func (u SecretUse) Layers(app string) string {
 	at := strings.LastIndex(u.Name, UploadMark)

@@ -43,7 +43,7 @@ func (c *cluster) deploy(file string, want expectation, flags ...string) lab.Out
 func (c *cluster) deployOn(b *lab.Board, file string, want expectation, flags ...string) lab.Output {
 	c.t.Helper()
 	b.WriteFile("/root/compose.yaml", file)
-	return c.expect(b, want, append([]string{"piccolo", "deploy", "-f", "/root/compose.yaml"}, flags...)...)
+	return c.expect(b, want, append([]string{"piccolo", "deploy", "--yes", "-f", "/root/compose.yaml"}, flags...)...)
 }
 
 // running are the running containers of piccolo's on some boards: the board's

@@ -33,7 +33,7 @@ services:
     deploy: {placement: {constraints: [node.labels.db==yes]}}
   files:
     image: localhost/worker:1
-    volumes: ["uploads:/uploads", "./notes:/notes"]
+    volumes: ["uploads:/uploads", "/srv/shop/notes:/notes"]
     x-piccolo: {backup: {to: usb, every: 1m}}
     deploy: {placement: {constraints: [node.labels.files==yes]}}
 volumes:
@@ -154,10 +154,10 @@ func (v *vault) deployShop() {
 	v.piccolo(master, ok(), "node label board2 db=yes")
 	v.piccolo(master, ok(), "node label board1 files=yes")
 	master.Exec("mkdir", "-p", "/srv/shop/notes")
-	master.WriteFile("/srv/shop/compose.yaml", strings.ReplaceAll(backedUp, "cloud", "clod"))
-	v.piccolo(master, fails(2, `backup target "clod" not found`), "deploy -f /srv/shop/compose.yaml")
-	master.WriteFile("/srv/shop/compose.yaml", backedUp)
-	v.piccolo(master, ok("App shop is running"), "deploy -f /srv/shop/compose.yaml")
+	master.WriteFile("/root/shop.yaml", strings.ReplaceAll(backedUp, "cloud", "clod"))
+	v.piccolo(master, fails(2, `backup target "clod" not found`), "deploy -f /root/shop.yaml")
+	master.WriteFile("/root/shop.yaml", backedUp)
+	v.piccolo(master, ok("App shop is running"), "deploy -f /root/shop.yaml")
 	v.piccolo(master, fails(4, "in use by app shop"), "backup target rm nas")
 	v.query(master, "create table orders as select generate_series(1, 100000) as n", "")
 	master.Exec("sh", "-ec", "echo first >/srv/shop/notes/todo; head -c 200M /dev/urandom >"+uploadsPath+"/video; chown 12:34 "+uploadsPath+"/video")

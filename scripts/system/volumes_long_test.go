@@ -220,8 +220,8 @@ func TestMoveWithPrivateImage(t *testing.T) {
 	secret := imageref.RegistrySecret(host)
 	c.expectWith(one, "reader:hunter2", ok(), "piccolo", "secret", "create", secret, "-")
 	one.Exec("mkdir", "-p", "/srv/notes")
-	one.WriteFile("/srv/notes/compose.yaml", strings.Replace(notesApp, "localhost", host, 1))
-	c.piccolo(one, ok(), "deploy -f /srv/notes/compose.yaml")
+	one.WriteFile("/root/notes.yaml", strings.Replace(notesApp, "localhost", host, 1))
+	c.piccolo(one, ok(), "deploy -f /root/notes.yaml")
 
 	c.piccolo(one, ok(`(?s)pulling the image of notes/web on board2.*stopping the services`), "volume move notes/data board2")
 	c.shows(one, "app show notes", `web.* board2 +(Running|Healthy)`)

@@ -16,7 +16,7 @@ name: notes
 services:
   web:
     image: localhost/notes:1
-    volumes: [data:/data, ./files:/files]
+    volumes: [data:/data, /srv/notes/files:/files]
     deploy: {update_config: {monitor: 1ms}}
 volumes:
   data:
@@ -35,9 +35,9 @@ func TestVolumes(t *testing.T) {
 	f.enrol(1)
 	c, one, two := f.cluster, f.Board(1), f.Board(2)
 	one.Exec("mkdir", "-p", "/srv/notes")
-	one.WriteFile("/srv/notes/compose.yaml", notesApp)
+	one.WriteFile("/root/notes.yaml", notesApp)
 	one.Exec("podman", "tag", "localhost/web:1", "localhost/notes:1")
-	c.piccolo(one, ok(), "deploy -f /srv/notes/compose.yaml")
+	c.piccolo(one, ok(), "deploy -f /root/notes.yaml")
 	want := map[string]string{}
 	for _, dir := range []string{notesData, notesFiles} {
 		transfertest.Fill(t, onBoard(one, dir))

@@ -51,9 +51,21 @@ func inside(w compose.Writable, paths ...string) (relative []string) {
 	return relative
 }
 
-// checkPaths refuses a path that can have no effect.
-func (c Choices) checkPaths(writable []compose.Writable) error {
-	for _, name := range slices.Concat(c.Paths.Overwrite, c.Paths.Keep, c.Paths.Remove) {
+// Removes reports whether the user has asked for the removal of a file, which is relative to the project's directory.
+func (c Choices) Removes(file string) bool {
+	return slices.ContainsFunc(c.Paths.Remove, func(name string) bool {
+		return path.Clean(name) == "." || workload.PathWithin(file, path.Clean(name))
+	})
+}
+
+// checkPaths refuses a path that can have no effect. Only a removal also applies to the read-only ones among mounted.
+func (c Choices) checkPaths(writable []compose.Writable, mounted ...compose.MountedPath) error {
+	remove := slices.DeleteFunc(slices.Clone(c.Paths.Remove), func(name string) bool {
+		return name != "" && slices.ContainsFunc(mounted, func(m compose.MountedPath) bool {
+			return len(inside(compose.Writable{Source: m.Path}, name)) > 0
+		})
+	})
+	for _, name := range slices.Concat(c.Paths.Overwrite, c.Paths.Keep, remove) {
 		overlaps := func(w compose.Writable) bool { return len(inside(w, name)) > 0 }
 		if name == "" || name != "." && !slices.ContainsFunc(writable, overlaps) {
 			return api.Invalidf("%q is not in a writable path that this copy of the project has",

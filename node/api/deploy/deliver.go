@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -181,12 +180,11 @@ func DeliveriesOn(router *op.Router, p auth.Principal, choices Choices) *Deliver
 // Plan compares the writable paths, and makes read name the deliveries. It changes nothing in the cluster, and fails on
 // a conflict.
 func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
-	if err := d.checkPaths(read.Writable); err != nil {
+	if err := d.checkPaths(read.Writable, read.Mounted...); err != nil {
 		return err
 	}
 	var conflicts, unknown []string
 	restored := false
-	alike := map[string]int{}
 	for _, w := range read.Writable {
 		r := d.request(read.App.Name, w)
 		if err := checkUnfetched(w, r); err != nil {
@@ -207,11 +205,6 @@ func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
 			read.Deliver(w, c.Delivery, c.New, c.Secret)
 		}
 		d.warnOfMissing(read.App, w, c)
-		for app, services := range c.Others {
-			if !read.OwnName && writes(read.App, w.Name, services) {
-				alike[app]++
-			}
-		}
 		if c.Skipped != "" && w.Kept {
 			d.Warnings = append(d.Warnings, fmt.Sprintf("edits of %s are not delivered: %s", w.Source, c.Skipped))
 		}
@@ -239,29 +232,7 @@ func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
 	if len(conflicts) > 0 {
 		return d.conflict(conflicts, restored)
 	}
-	for _, other := range slices.Sorted(maps.Keys(alike)) {
-		if alike[other] == len(read.Writable) {
-			return api.Conflictf("the new app %s has the services and project paths of app %s, "+
-				"and would start without the data in %s",
-				read.App.Name, other, workload.OwnPath(other, read.Writable[0].Name)).
-				WithHint("if you renamed the project's folder, "+
-					"deploy with `-p %s` or add `name: %[1]s` to the Compose file; for a separate app, use `-p %s`",
-					other, read.App.Name)
-		}
-	}
 	return nil
-}
-
-// writes reports whether the app has all the services, and they mount a name in its own space.
-func writes(app workload.App, name string, services []string) bool {
-	return !slices.ContainsFunc(services, func(service string) bool {
-		s := app.Service(service)
-		if s == nil {
-			return true
-		}
-		_, mounts := s.Spec.Deliveries(app.Name)[name]
-		return !mounts
-	})
 }
 
 func listOf(w compose.Writable) io.Reader {

@@ -41,7 +41,7 @@ type Request struct {
 	Name string
 	// Files lists the Compose files in the upload. If empty, the default names are used.
 	Files []string
-	// Past, if set, makes the project's files come along; see compose.Options.
+	// Past, if set, returns what the cluster knows about an app's files; see compose.Options.
 	Past func(app string) (compose.Past, error) `json:"-"`
 	// Original, if set, is aligned with the uploaded app and becomes the Text of the result.
 	Original *compose.Original
@@ -171,7 +171,7 @@ func (r *Reader) ask(
 		case q.Past != nil:
 			next, err = q.Past(m.App)
 		default:
-			next = compose.Past{InPlace: true}
+			next = compose.Past{}
 		}
 		if err != nil {
 			return compose.Result{}, err

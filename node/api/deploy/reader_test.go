@@ -67,7 +67,7 @@ secrets: {key: {file: ./key}}
 	}
 	spec := got.App.Service("web").Spec
 	said := fmt.Sprint(got.App.Name, " ", spec.User, spec.Env, got.App.Service("db").Spec.Env, spec.Mounts[0].Source, " ", fs.FileMode(spec.Configs[0].Mode), len(got.Files))
-	if want := "shop wwwmap[A:1 B:2 C:3] map[D:4]/srv/piccolo/shop/data -rwxr-xr-x 2"; said != want {
+	if want := "shop wwwmap[A:1 B:2 C:3] map[D:4]/srv/piccolo-apps/shop/data -rwxr-xr-x 2"; said != want {
 		t.Errorf("got %s\nwant %s", said, want)
 	}
 }

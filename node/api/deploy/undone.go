@@ -75,21 +75,33 @@ func (k KeptProject) Undone(next *keptproject.Project, since Baseline, zone *tim
 	return warnings
 }
 
-// Dropped returns the files and directories of read-only mounts that kept lists without their content and next lacks.
-func Dropped(kept, next *keptproject.Project) tree.Tree {
-	dropped := tree.Tree{}
+// Removed returns the files and directories of read-only mounts that kept has and next lacks.
+func Removed(kept, next *keptproject.Project) tree.Tree {
+	removed := tree.Tree{}
 	if kept == nil || next == nil {
-		return dropped
+		return removed
 	}
 	mounts := slices.Collect(maps.Values(next.Uploads))
 	for _, f := range kept.Files {
-		if f.Omitted == "" || f.Writable || next.File(f.Path).Path != "" {
-			continue
+		contains := func(dir string) bool { return dir == "." || workload.PathWithin(f.Path, dir) }
+		// A directory that is not listed in full may still have the file.
+		mayHave := func(dir keptproject.ProjectFile) bool {
+			return dir.Directory && dir.Omitted != "" && contains(dir.Path)
 		}
-		if slices.ContainsFunc(mounts, func(dir string) bool { return dir == "." || workload.PathWithin(f.Path, dir) }) {
-			dropped[f.Path] = tree.Entry{}
+		wasMounted := slices.ContainsFunc(slices.Collect(maps.Values(kept.Uploads)), contains)
+		isEmptyDirectory := f.Directory && f.Omitted == ""
+		stays := f.Writable || next.File(f.Path).Path != "" || slices.ContainsFunc(next.Files, mayHave)
+		if wasMounted && slices.ContainsFunc(mounts, contains) && !isEmptyDirectory && !stays {
+			removed[f.Path] = tree.Entry{}
 		}
 	}
+	return removed
+}
+
+// Dropped returns the part of Removed that kept lists without its content, so that no fetched project has it.
+func Dropped(kept, next *keptproject.Project) tree.Tree {
+	dropped := Removed(kept, next)
+	maps.DeleteFunc(dropped, func(name string, _ tree.Entry) bool { return kept.File(name).Omitted == "" })
 	return dropped
 }
 

@@ -7,6 +7,7 @@ import (
 	"mime/multipart"
 	"net/http"
 	"os"
+	"slices"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
@@ -60,6 +61,10 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	if err := deliveries.Plan(c.Context(), &read.Result); err != nil {
 		return err
 	}
+	var revisions []workload.App // as they are before the deploy
+	if q.Project == "" && q.IfRevision == 0 {
+		revisions, _ = api.ListRevisions.Run(c.Context(), h.opts.Service.Router, c.principal, read.App.Name)
+	}
 	request := api.DeployRequest{Name: read.App.Name, App: read.App, DryRun: true, IfRevision: q.IfRevision}
 	if q.IfRevision != 0 && !q.DryRun && len(read.Files) > 0 { // an outdated edit must not change shared files
 		if _, err := api.DeployApp.Run(c.Context(), h.opts.Service.Router, c.principal, request); err != nil {
@@ -95,7 +100,8 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	if q.DryRun {
 		read.describeFiles(&out, deliveries, changes)
 	}
-	read.addNotes(&out, append(read.undone(q), deliveries.Warnings...))
+	overridden := h.overrides(c, revisions, out.Deployment.Changed).Undone(read.Result)
+	read.addNotes(&out, slices.Concat(read.undone(q), overridden, deliveries.Warnings))
 	return answer(c, out, err)
 }
 

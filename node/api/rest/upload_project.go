@@ -8,7 +8,9 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/node/workload/tree"
 	"piccolo.io/piccolo/topology"
 )
@@ -75,6 +77,20 @@ func (u parsedUpload) undone(q uploadQuery) []string {
 		return nil
 	}
 	return u.kept.Undone(u.Project, deploy.Baseline{}, time.UTC)
+}
+
+// overrides returns the rollbacks and scales among an app's revisions. changed means that the deploy changes the app.
+func (h *Handler) overrides(c call, revisions []workload.App, changed bool) deploy.Overrides {
+	return deploy.Overrides{
+		Revisions: revisions,
+		Project: func(revision int) *keptproject.Project {
+			query := api.AppConfigQuery{App: revisions[0].Name, Revision: revision}
+			kept, _ := deploy.GetProject.Run(c.Context(), h.opts.Service.Router, c.principal, query) // zero on error
+			return kept.Project
+		},
+		Changes: func() bool { return changed },
+		Zone:    time.UTC,
+	}
 }
 
 // describeFiles adds the changed files, with their lines, to the result of a dry run.

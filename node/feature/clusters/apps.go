@@ -153,6 +153,20 @@ func (m *manager) putClusterApp(
 	return list[i], nil
 }
 
+// clusterAppMounts serves deploy.GetClusterAppMounts. An app that is not deployed has no services.
+func (m *manager) clusterAppMounts(_ context.Context, _ auth.Principal, name string) (workload.App, error) {
+	app := workload.App{Name: name, Services: []workload.Service{}}
+	have, _ := m.apps.Get(name)
+	for _, s := range have.Value.App.Services {
+		app.Services = append(app.Services, workload.Service{
+			Name: s.Name,
+			Mode: s.Mode,
+			Spec: workload.ContainerSpec{Mounts: s.Spec.Mounts},
+		})
+	}
+	return app, nil
+}
+
 func (m *manager) removeClusterApp(ctx context.Context, p auth.Principal, name string) error {
 	have, ok := m.apps.Get(name)
 	if !ok || have.Value.Removed {

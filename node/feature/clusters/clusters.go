@@ -11,6 +11,7 @@ import (
 
 	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/host/wake"
@@ -119,6 +120,7 @@ func Serve(h *feature.Host) {
 	op.Handle(h.Router, api.GetCluster, m.getCluster)
 	op.Handle(h.Router, api.PatchCluster, m.patchCluster)
 	op.Handle(h.Router, api.ListClusterApps, m.listClusterApps)
+	op.Handle(h.Router, deploy.GetClusterAppMounts, m.clusterAppMounts)
 	op.Handle(h.Router, api.PutClusterApp, m.putClusterApp)
 	op.HandleAction(h.Router, api.RemoveClusterApp, m.removeClusterApp)
 	op.Handle(h.Router, GetPolicy, m.getPolicy)

@@ -151,6 +151,9 @@ func (f *Files) Path(kind workload.FileKind, u workload.SecretUse) (string, erro
 	if err := workload.ValidateFileName(u.Name); err != nil {
 		return "", err
 	}
+	if u.SingleFile() {
+		return filepath.Join(f.opts.Directories, fileUse{kind, u}.entry(), workload.SingleFileName), nil
+	}
 	if u.Directory {
 		return filepath.Join(f.opts.Directories, fileUse{kind, u}.entry()), nil
 	}

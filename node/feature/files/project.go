@@ -41,6 +41,9 @@ func (f *Files) unpack(ctx context.Context, u fileUse) error {
 	if err != nil {
 		return err
 	}
+	if u.SingleFile() {
+		dir = filepath.Dir(dir)
+	}
 	if u.layered() {
 		return f.unpackLayers(ctx, u, dir)
 	}

@@ -22,6 +22,22 @@ func archiveOf(t *testing.T, name string, size int) string {
 	return out.String()
 }
 
+func TestSingleFileIsMountedWithoutItsDirectory(t *testing.T) {
+	const name = "shop_map" + workload.UploadMark + "0123" + workload.SingleFileMark
+	content := map[string]string{name: archiveOf(t, workload.SingleFileName, workload.MaxFileBytes+1)}
+	b := &board{here: true, master: &fakeMaster{version: "v1", content: content}}
+	b.boot(t, t.TempDir())
+	b.opts.Directories = t.TempDir()
+	i := withSecret(name, "v1")
+	i.Spec.Secrets[0].Directory = true
+	runtest.OK(t, b.Provide(t.Context(), i))
+	path, err := b.Path(workload.KindSecret, i.Spec.Secrets[0])
+	runtest.OK(t, err)
+	if info, err := os.Stat(path); err != nil || info.Size() != workload.MaxFileBytes+1 {
+		t.Errorf("the container would mount %v (%v), want the file", info, err)
+	}
+}
+
 func TestDirectoryLastsAsLongAsItsContainer(t *testing.T) {
 	b := &board{here: true, master: &fakeMaster{version: "v1", content: map[string]string{
 		"conf": archiveOf(t, "bin/run", 1), "outside": archiveOf(t, "../run", 1), "large": archiveOf(t, "run", workload.MaxDirectoryBytes+1),

@@ -83,7 +83,7 @@ type listFlags struct {
 }
 
 func runList(ctx context.Context, c op.Doer, r listFlags) (op.Output, error) {
-	list, err := List.Call(ctx, c, VolumeQuery{App: cmp.Or(r.Of, r.App), Sizes: true})
+	list, err := List.Call(ctx, c, VolumeQuery{App: cmp.Or(r.Of, r.App), Sizes: true, ReadOnly: true})
 	out := op.Output{
 		Value:   list,
 		Text:    "No volumes found.",
@@ -123,6 +123,9 @@ func (c VolumeCopy) size() any {
 func (c VolumeCopy) notes() (notes []string) {
 	if c.Disk != nil {
 		notes = append(notes, diskNote(*c.Disk))
+	}
+	if c.ReadOnly {
+		notes = append(notes, "read-only, from the project, in no volume backup")
 	}
 	if c.Target != "" {
 		notes = append(notes, "anonymous at "+c.Target)

@@ -139,7 +139,7 @@ func (s *server) rollBackWithData(
 		return d, err
 	}
 	notes, err := s.history.RollBack(ctx, to, func() (err error) {
-		d, err = api.RollBackApp.Run(ctx, s.Router, p, api.RollbackRequest{App: r.App, Revision: to.Revision})
+		d, err = api.RollBackApp.Run(withRestoredDisks(ctx), s.Router, p, api.RollbackRequest{App: r.App, Revision: to.Revision})
 		return err
 	})
 	d.Notes = append(d.Notes, notes...)

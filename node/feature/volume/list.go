@@ -27,6 +27,8 @@ type VolumeCopy struct {
 	Path string `json:"path,omitempty"`
 	// Target is the path in the container of an anonymous volume.
 	Target string `json:"target,omitempty"`
+	// ReadOnly marks a read-only path of the app's project, which Name is. Only deploys change it.
+	ReadOnly bool `json:"read_only,omitempty"`
 	// Old means that the volume or its service has moved to another node. No service uses this copy again by itself.
 	Old bool `json:"old,omitempty"`
 	// Left is when an anonymous volume became an old copy.
@@ -62,6 +64,8 @@ type VolumeQuery struct {
 	App string `query:"app" help:"show only volumes of {APP}"`
 	// Sizes asks the nodes to measure the files, for up to three seconds.
 	Sizes bool `query:"sizes"`
+	// ReadOnly adds the read-only paths of projects.
+	ReadOnly bool `query:"read_only"`
 }
 
 // List lists the volumes and writable bind mounts on each node, including old copies and those of removed apps.
@@ -114,7 +118,7 @@ func (s *server) list(ctx context.Context, p auth.Principal, q VolumeQuery) ([]V
 		s.measure(ctx, list, listTime)
 	}
 	s.confirmProtection(p, list)
-	return list, nil
+	return append(list, s.readOnlyPaths(ctx, p, q)...), nil
 }
 
 func (s *server) show(ctx context.Context, p auth.Principal, ref string) (VolumeDetail, error) {

@@ -62,6 +62,8 @@ func serve(h *feature.Host) *server {
 	op.HandleAction(h.Router, Fill, s.fill)
 	op.Handle(h.Router, deploy.CompareFiles, s.compareFiles)
 	op.HandleAction(h.Router, deploy.PrepareFiles, s.prepareFiles)
+	op.HandleAction(h.Router, deploy.ConvertPath, s.convertPath)
+	h.APIHooks.CheckRollback = s.checkRollback
 	op.Handle(h.Router, Remove, s.remove)
 	s.backups = volumebackup.Serve(h, s.places, s.disks)
 	h.DescribeData = s.describeData

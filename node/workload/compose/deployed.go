@@ -2,7 +2,6 @@ package compose
 
 import (
 	"archive/tar"
-	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"maps"
@@ -206,7 +205,7 @@ func (s *service) completeDirectory(rel, target string) bool {
 		return true
 	}
 	unfetched := s.unfetched(rel)
-	if len(unfetched) == 0 && !base.Private() {
+	if len(unfetched) == 0 && (!base.Private() || base.SingleFile()) {
 		return false
 	}
 	if !base.Directory || base.Layers(s.app.Name) != "" {
@@ -224,8 +223,7 @@ func (s *service) completeDirectory(rel, target string) bool {
 	}
 	list, _ := files.list() // empty if the user has deleted all that was fetched
 	private := base.Private() || workload.SecretUse{Name: s.uploadName(rel, list)}.Private()
-	mark := workload.UploadMark + only(private, workload.PrivateMark)
-	name := fmt.Sprintf("%s_%.16s%s%.6x", s.app.Name, readable(rel), mark, sha256.Sum256([]byte(s.out.Name+target)))
+	name := s.mergedName(rel, target, private)
 	s.addFile(File{
 		Kind:    workload.KindSecret,
 		Name:    name,
@@ -237,6 +235,34 @@ func (s *service) completeDirectory(rel, target string) bool {
 	})
 	s.useArchive(target, name)
 	return true
+}
+
+// mergedName returns the name of the secret that the master merges from a fetched directory and the deployed one. It
+// cannot depend on the files, because the client does not have them all.
+func (s *service) mergedName(rel, target string, private bool) string {
+	mark := workload.UploadMark + only(private, workload.PrivateMark)
+	return fmt.Sprintf("%s_%.16s%s%.6x", s.app.Name, readable(rel), mark, sha256.Sum256([]byte(s.out.Name+target)))
+}
+
+// equalsMerged reports whether a complete directory has the same files as a secret that the running service has got
+// from a fetched project.
+func (s *service) equalsMerged(secret, target string, private bool, files archive) bool {
+	before := s.deployed.App.Service(s.out.Name)
+	running, _, _ := fileAt(before, target)
+	isMerged := running.Name == secret && strings.HasPrefix(secret, s.mergedName(files.rel, target, private)+"-")
+	if s.space.Includes == nil || !isMerged || before.Spec.User != s.out.Spec.User {
+		return false
+	}
+	// The secret may have further files. The kept project lists them, or marks a directory as incomplete.
+	mayBeDeleted := func(f keptproject.ProjectFile) bool {
+		return s.lacks(f) || !s.folder.exists(filepath.Join(s.dir, f.Path))
+	}
+	kept := s.deployedFiles(files.rel)
+	if len(kept) == 0 || slices.ContainsFunc(kept, mayBeDeleted) {
+		return false
+	}
+	content, err := files.secret()
+	return err == nil && s.space.Includes(secret, content)
 }
 
 // deployedObject returns the cluster's name for a secret or config whose file or variable a fetched project lacks.
@@ -316,15 +342,14 @@ func (p *project) keepOutsidePaths() {
 	for name, s := range p.compose.Services {
 		before := p.deployed.App.Service(p.names[name])
 		for i, v := range s.Volumes {
-			mount := p.sources.value([]string{"services", name, "volumes", "~:" + v.Target})
-			mount = cmp.Or(mount, p.sources.value([]string{"services", name, "volumes", "~" + v.Target, "source"}))
-			if before == nil || mount == nil || v.Type != types.VolumeTypeBind {
+			mount := p.spelledSource(name, v.Target)
+			if before == nil || v.Type != types.VolumeTypeBind {
 				continue
 			}
-			if !dependsOnLocation.MatchString(mount.Value) && !dependsOnLocation.MatchString(p.expand(mount.Value)) {
+			if !dependsOnLocation.MatchString(mount) && !dependsOnLocation.MatchString(p.expand(mount)) {
 				continue
 			}
-			source, _, _ := strings.Cut(p.expand(mount.Value), ":")
+			source, _, _ := strings.Cut(p.expand(mount), ":")
 			suffix := strings.TrimLeft(strings.TrimPrefix(path.Clean(source), p.env["HOME"]), "./~")
 			for _, m := range before.Spec.Mounts {
 				onHost := m.Type == workload.MountBind && !workload.PathWithin(m.Source, workload.AppsDir)
@@ -337,16 +362,21 @@ func (p *project) keepOutsidePaths() {
 }
 
 // fromDeployed returns past with the deployed revision as the latest, which it is not after an automatic rollback.
+// That matters to a fetched project, and after a conversion.
 func (p *project) fromDeployed(past Past) Past {
-	if !p.isCompletedByCluster() {
+	failed := p.conversionFailed(past)
+	if !failed && !p.isCompletedByCluster() {
 		return past
+	}
+	if failed && p.keep != nil {
+		p.keep = p.deployedHome
 	}
 	app := p.deployed.App
 	others := slices.DeleteFunc(slices.Clone(past.Services), func(s workload.Service) bool {
 		return app.Service(s.Name) != nil
 	})
 	past.Services = slices.Concat(app.Services, others)
-	past.Partial = false // a kept file that is missing was deleted
+	past.Partial = past.Partial && !p.isCompletedByCluster() // a kept file that is missing was deleted
 	past.Current = map[string]string{}
 	for _, s := range app.Services {
 		for _, path := range s.Spec.WrittenPaths() {

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"archive/tar"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -80,6 +81,7 @@ func WriteFile(dir *os.Root, f keptproject.ProjectFile) error {
 		return err
 	}
 	_, err = file.WriteString(f.Text)
+	giveToOwner(dir, f.Path)
 	return errors.Join(err, file.Chmod(mode), file.Close())
 }
 
@@ -93,7 +95,22 @@ func makeDirectory(dir *os.Root, name string) error {
 	if err := dir.Mkdir(name, 0o755); err != nil {
 		return err
 	}
+	giveToOwner(dir, name)
 	return dir.Chmod(name, 0o755)
+}
+
+// giveToOwner gives a new file the owner of the project's directory, so that it does not belong to root after sudo.
+func giveToOwner(dir *os.Root, name string) {
+	if info, err := dir.Stat("."); err == nil && os.Geteuid() == 0 {
+		uid, gid := OwnerOf(info)
+		_ = dir.Lchown(name, uid, gid) // some file systems have no owners
+	}
+}
+
+// OwnerOf returns the user and group of a regular file or a directory.
+func OwnerOf(info fs.FileInfo) (uid, gid int) {
+	h, _ := tar.FileInfoHeader(info, "") // cannot fail for these
+	return h.Uid, h.Gid
 }
 
 // fetchedDirectory returns the project's directory if it has a FetchedFile, or else "".

@@ -51,11 +51,15 @@ type mountedPath struct {
 	skipped bool
 }
 
-// collect returns the project for the cluster to keep, or nil if it has no Compose file on disk or exceeds the limits.
-// selected lists the services that are deployed, or is empty for all.
+// collect returns the project for the cluster to keep, or nil if a Compose file cannot be read again or the project
+// exceeds the limits. selected lists the services that are deployed, or is empty for all.
 func (p *project) collect(selected []string) *keptproject.Project {
-	notOnDisk := func(s *source) bool { return s.path == "-" || !p.isRegular(s.path) }
-	if p.askDeployed == nil || p.compose == nil || slices.ContainsFunc(p.sources, notOnDisk) {
+	isPipe := func(s *source) bool { return s.path != "-" && !p.isRegular(s.path) }
+	if p.askDeployed == nil || p.compose == nil || slices.ContainsFunc(p.sources, isPipe) {
+		return nil
+	}
+	// The output of `piccolo app config` only refers to the files of the kept project, and must not take its place.
+	if strings.Contains(p.stdin, "project_files:") {
 		return nil
 	}
 	c := &collector{project: p, entries: map[string]keptproject.ProjectFile{}}
@@ -135,7 +139,7 @@ func (c *collector) findMounts(selected []string) {
 				c.paths = append(c.paths, mountedPath{
 					rel:      rel,
 					writable: writable,
-					layered:  use.Layers(c.app.Name) != "",
+					layered:  use.Layers(c.app.Name) != "" && !use.SingleFile(),
 					skipped:  len(selected) > 0 && !slices.Contains(selected, s.Name),
 				})
 			}
@@ -158,6 +162,11 @@ func (c *collector) addSecrets() {
 func (c *collector) addComposeFiles() {
 	var main, relative []string
 	for _, s := range c.sources {
+		if s.path == "-" {
+			main = append(main, s.path)
+			relative = append(relative, c.addStdin())
+			continue
+		}
 		c.require(s.path)
 		if s.main {
 			main = append(main, s.path)
@@ -170,6 +179,18 @@ func (c *collector) addComposeFiles() {
 	if !slices.Equal(main, defaults) || c.env["COMPOSE_FILE"] != "" {
 		c.out.Options.ComposeFiles = relative
 	}
+}
+
+// addStdin adds the Compose file from standard input, and returns the path that it gets in the project.
+func (c *collector) addStdin() string {
+	name := defaultFiles[0]
+	isSource := slices.ContainsFunc(c.sources, func(s *source) bool { return c.projectPath(s.path) == name })
+	isMounted := slices.ContainsFunc(c.paths, func(m mountedPath) bool { return inside(name, m.rel) })
+	if isSource || isMounted {
+		name = "compose.stdin.yaml"
+	}
+	c.add(keptproject.ProjectFile{Path: name, Text: c.stdin})
+	return name
 }
 
 // require adds a file without which the project cannot be read.

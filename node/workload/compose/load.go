@@ -84,6 +84,8 @@ type Result struct {
 	// Layered lists the read-only directories whose layers must be pushed first. Their secrets in Files then get their
 	// content.
 	Layered []Layered
+	// Conversions lists the host paths whose files must be copied to the app's own space first; see Past.Convert.
+	Conversions []Conversion
 	// Mounted lists the project paths that the selected services mount.
 	Mounted []MountedPath
 	// OwnName means that the user has named the app. Otherwise it is named after its directory.
@@ -122,6 +124,11 @@ var (
 		"compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml",
 	}
 )
+
+// HasDefaultFile reports whether a directory has a Compose file with one of the default names.
+func HasDefaultFile(dir string) bool {
+	return slices.ContainsFunc(defaultFiles, func(name string) bool { return folder("").exists(filepath.Join(dir, name)) })
+}
 
 // Load reads Compose files as compose-go does. If the files are invalid, it returns an *Error with all findings, and
 // the Result still holds the warnings.
@@ -169,6 +176,7 @@ func Load(ctx context.Context, o Options) (Result, error) {
 	}
 	r.Writable = p.writable
 	r.Layered = p.layered
+	r.Conversions = p.conversions
 	r.OwnName = p.hasOwnName()
 	r = p.narrowed(r, o)
 	r.Project = p.collect(r.Selected)
@@ -188,6 +196,8 @@ type project struct {
 	opts     *loader.Options
 	details  types.ConfigDetails
 	inputs   inputs
+	// stdin is the text of the Compose file from standard input.
+	stdin string
 	// mountSources has the sources of mounts as the files spell them, before compose-go makes them absolute. It omits
 	// those that begin with a dot.
 	mountSources map[string]bool
@@ -215,18 +225,19 @@ type project struct {
 	// mirrored holds the host paths that the copies key of a service covers.
 	mirrored map[string]bool
 	// paths holds x-piccolo.paths.
-	paths    map[string]map[string]any
-	keep     func(app, service string) Home
-	past     func(app string) Past
-	writable []Writable
-	layered  []Layered
-	space    *space // nil if project paths remain host paths
-	imports  []Import
-	dirs     []string
-	buildAll bool
-	builds   []Build
-	errors   []Finding
-	warnings []Finding
+	paths       map[string]map[string]any
+	keep        func(app, service string) Home
+	past        func(app string) Past
+	writable    []Writable
+	layered     []Layered
+	space       *space // nil if project paths remain host paths
+	imports     []Import
+	dirs        []string
+	buildAll    bool
+	conversions []Conversion
+	builds      []Build
+	errors      []Finding
+	warnings    []Finding
 	// withUnknownKeys lists the services from which an unknown key was dropped.
 	withUnknownKeys []string
 	// partial means that invalid parts were dropped from the files, and the rest may depend on them.
@@ -445,6 +456,9 @@ func (p *project) open(name string, stdin io.Reader) error {
 	}
 	if text := textfile.Decode(string(b)); len(p.sources) == 0 && len(text) <= workload.MaxOriginal {
 		p.text = strings.ReplaceAll(text, "\r\n", "\n")
+	}
+	if name == "-" {
+		p.stdin = textfile.Decode(string(b))
 	}
 	s.main = true
 	p.sources = append(p.sources, s)

@@ -214,9 +214,10 @@ func (s *service) bind(m *workload.Mount, home Home) {
 	if onEveryBoard(m.Source) {
 		return
 	}
-	shown := display(m.Source, s.dir)
-	if shown != m.Source {
-		shown = written(shown)
+	shown := m.Source
+	isAbsolute := s.space != nil && slices.Contains(s.space.absolute, m.Source)
+	if rel := display(m.Source, s.dir); rel != m.Source && !isAbsolute {
+		shown = written(rel)
 	}
 	const free = "if the path exists on every node, set x-piccolo: {move_after: 1s} to let the service run anywhere"
 	switch {

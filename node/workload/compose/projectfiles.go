@@ -27,7 +27,7 @@ func (s *service) projectFiles() {
 	spec.Mounts = slices.Clip(declared[:0])
 	for _, m := range declared {
 		rel := s.relative(m.Source)
-		if m.Type != workload.MountBind || rel == "" || s.space == nil {
+		if m.Type != workload.MountBind || rel == "" || s.space == nil || slices.Contains(s.space.absolute, m.Source) {
 			spec.Mounts = append(spec.Mounts, m)
 			continue
 		}
@@ -57,23 +57,6 @@ func sortArchives(spec *workload.ContainerSpec) {
 	})
 }
 
-// leave converts the mount of a project path that remains a host path. If the project has files there that cannot be
-// uploaded, the node must not create an empty directory in their place.
-func (s *service) leave(m workload.Mount, rel string) workload.Mount {
-	m.CreatePath = m.CreatePath && !s.space.awaited(s.out.Name, m.Target, rel)
-	for _, left := range slices.Sorted(maps.Keys(s.space.left)) {
-		if (inside(rel, left) || inside(left, rel)) && s.folder.exists(m.Source) {
-			m.CreatePath = false
-			message := fmt.Sprintf("cannot upload %s: %v; "+
-				"%s is therefore a host path, and the service does not start until its node has it",
-				written(left), explainUpload(s.space.left[left]), written(rel))
-			s.warnAlways(message, "copy it to the node, or "+insteadOfUpload, "volumes", "~"+m.Target)
-			break
-		}
-	}
-	return m
-}
-
 // bring converts the mount of a project path.
 func (s *service) bring(m workload.Mount, rel string) {
 	at := []string{"volumes", "~" + m.Target}
@@ -89,16 +72,20 @@ func (s *service) bring(m workload.Mount, rel string) {
 		}
 	case s.completeDirectory(rel, m.Target):
 	case err != nil && s.reuseUpload(m):
-	case err != nil && (!m.CreatePath || s.space.wasUploaded(s.out.Name, m.Target)):
+	case err != nil && (!m.CreatePath || s.space.wasUploaded(s.out.Name, m.Target)),
+		err != nil && slices.Contains(s.space.converted, rel):
 		s.fail(written(rel)+" not found in the project", "deploy from a directory that has it", at...)
 	case err != nil:
 		s.warnAt(written(rel)+" is not in the project, "+
 			"so the service gets the directory "+s.mountOwn(m, rel).Source+" of its node", "", at...)
-	case !info.IsDir():
-		s.refuseUpload(rel, fmt.Errorf("it must be a regular file of at most %d KiB", workload.MaxFileBytes>>10),
-			m.Target)
+	case !info.IsDir() && (!info.Mode().IsRegular() || info.Size() <= workload.MaxFileBytes):
+		s.refuseUpload(rel, errors.New("it must be a directory or a readable file"), m.Target)
 	default:
-		if err := s.uploadDirectory(m.Target, rel); err != nil {
+		upload := s.uploadDirectory
+		if !info.IsDir() {
+			upload = s.uploadLargeFile
+		}
+		if err := upload(m.Target, rel); err != nil {
 			s.refuseUpload(rel, err, m.Target)
 			return
 		}
@@ -107,7 +94,7 @@ func (s *service) bring(m workload.Mount, rel string) {
 }
 
 const insteadOfUpload = "put such files in the image, in a named volume with `piccolo volume import`, " +
-	"or at an absolute path on a node"
+	"or on a node, and mount them by their absolute path"
 
 func (s *service) refuseUpload(rel string, err error, target string) {
 	s.fail(fmt.Sprintf("cannot upload %s: %v", written(rel), explainUpload(err)),
@@ -183,8 +170,8 @@ func (p *project) owner() int {
 	if err != nil {
 		return 0
 	}
-	h, _ := tar.FileInfoHeader(info, "") // cannot fail for a directory
-	return h.Uid
+	uid, _ := OwnerOf(info)
+	return uid
 }
 
 func readable(rel string) string {

@@ -36,6 +36,10 @@ func TestProjectMountsBecomeUploadsOrOwnPaths(t *testing.T) {
 		mounts := []workload.Mount{{Type: workload.MountBind, Source: source, Target: "/c", ReadOnly: readOnly}}
 		return compose.Past{Services: []workload.Service{{Name: "web", Spec: workload.ContainerSpec{Mounts: mounts}}}}
 	}
+	converting := func(past compose.Past) compose.Past {
+		past.Convert = true
+		return past
+	}
 	for name, c := range map[string]struct {
 		volumes, want string
 		past          compose.Past
@@ -52,11 +56,18 @@ func TestProjectMountsBecomeUploadsOrOwnPaths(t *testing.T) {
 		"imported":              {"./large:/c", "own/large:/c", compose.Past{Paths: []string{ownSpace + "large"}}},
 		"widened":               {"./data:/c", "own/data:/c own/data+db:/c/db", compose.Past{Paths: []string{ownSpace + "data+db"}}},
 		"narrowed":              {"./data/db:/c", "own/data/db:/c", compose.Past{Paths: []string{ownSpace + "data"}}},
-		"on a node":             {"./conf:/c", "host/conf:/c", compose.Past{InPlace: true}},
-		"later on a node":       {"./data:/c", "own/data:/c", compose.Past{InPlace: true, Paths: []string{ownSpace + "data"}}},
-		"existing":              {"./conf:/c, ./data:/d", "host/conf:/c own/data:/d", earlier("/srv/shop/conf", false)},
-		"existing read-only":    {"./conf:/c:ro", "host/conf:/c", earlier("/srv/shop/conf", true)},
-		"existing but removed":  {"./data:/c", "host/data:/c", compose.Past{Paths: []string{"/srv/shop/data"}}},
+		"converted":             {"./conf:/c", "own/conf:/c convert:/srv/shop/conf", converting(earlier("/srv/shop/conf", false))},
+		"converted read-only":   {"./conf:/c:ro", "archive:/c upload", converting(earlier("/srv/shop/conf", true))},
+		"converted and removed": {"./data:/c", "own/data:/c convert:/srv/shop/data", converting(compose.Past{Paths: []string{"/srv/shop/data"}})},
+		"conversion interrupted": {"./conf:/c", "host/conf:/c", compose.Past{
+			Services: earlier("/srv/shop/conf", false).Services,
+			Current:  map[string]string{"/srv/shop/conf": ""},
+			Paths:    []string{"/srv/shop/conf", ownSpace + "conf"},
+		}},
+		"large read-only file": {"./large/x:/c:ro", "archive:/c upload", compose.Past{Layers: true}},
+		"existing":             {"./conf:/c, ./data:/d", "host/conf:/c own/data:/d", earlier("/srv/shop/conf", false)},
+		"existing read-only":   {"./conf:/c:ro", "host/conf:/c", earlier("/srv/shop/conf", true)},
+		"existing but removed": {"./data:/c", "host/data:/c", compose.Past{Paths: []string{"/srv/shop/data"}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := mounting(t, c.volumes, c.past)
@@ -73,6 +84,9 @@ func TestProjectMountsBecomeUploadsOrOwnPaths(t *testing.T) {
 			}
 			for _, i := range r.Imports {
 				got = append(got, "import:"+i.Source)
+			}
+			for _, c := range r.Conversions {
+				got = append(got, "convert:"+c.From)
 			}
 			if strings.Join(got, " ") != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
@@ -218,33 +232,75 @@ func TestPartialProjectKeepsItsUploads(t *testing.T) {
 	}
 }
 
-// staysOnHost checks that a path is a host path that no node creates, also in the next deploy.
-func staysOnHost(t *testing.T, o compose.Options, rel, why string) {
-	t.Helper()
+func TestWhatCannotBeUploadedIsRefused(t *testing.T) {
+	refused(t, mounting(t, "./large:/c:ro, ./conf:/d:ro", compose.Past{}), "cannot upload ./large: it exceeds 256 KiB", "absolute path")
+	refused(t, mounting(t, "./large/x:/c:ro", compose.Past{}), "cannot upload ./large/x", "256 KiB")
+	o := mounting(t, "./large:/c", compose.Past{})
+	runtest.OK(t, os.Truncate(o.Dir+"/large/x", 5<<30))
+	refused(t, o, "cannot upload ./large", "4 GiB")
+	o = mounting(t, "./conf:/c:ro, ./data:/d", compose.Past{})
+	runtest.OK(t, os.Symlink(t.TempDir(), filepath.Join(o.Dir, "data")))
+	refused(t, o, "./data is a symbolic link that leaves the project")
+}
+
+func TestAbsolutePathInTheProjectIsAHostPath(t *testing.T) {
+	o := mounting(t, "", compose.Past{})
+	o.Env = map[string]string{"PWD": o.Dir}
+	text := "services:\n  web:\n    image: web\n    volumes:\n      - " + o.Dir + "/large:/a\n      - ${PWD}/conf:/b\n"
+	runtest.OK(t, os.WriteFile(o.Dir+"/compose.yaml", []byte(text), 0o644))
 	r := load(t, o)
-	if notes := fmt.Sprint(r.Warnings); !strings.Contains(notes, why) || !strings.Contains(notes, "does not start until") {
-		t.Errorf("%s: got the notes %s", rel, notes)
+	mounts := r.App.Services[0].Spec.Mounts
+	if mounts[0].Source != o.Dir+"/large" || mounts[1].Source != ownSpace+"conf" {
+		t.Errorf("mounts = %+v, want a host path and a project path", mounts)
 	}
-	o.Past = func(string) compose.Past { return compose.Past{Services: r.App.Services} }
-	awaited := func(m workload.Mount) bool { return m.Source == filepath.Join(o.Dir, rel) && !m.CreatePath }
-	if mounts := r.App.Services[0].Spec.Mounts; !slices.ContainsFunc(mounts, awaited) {
-		t.Errorf("%s: mounts = %+v, want the host path without CreatePath", rel, mounts)
-	}
-	if diff := cmp.Diff(r.App, load(t, o).App); diff != "" {
-		t.Errorf("%s: the next deploy differs: %s", rel, diff)
+	if notes := fmt.Sprint(r.Warnings); strings.Contains(notes, "--convert-paths") {
+		t.Errorf("got the notes %s, want none about a conversion", notes)
 	}
 }
 
-func TestWhatCannotBeUploadedIsAHostPath(t *testing.T) {
-	staysOnHost(t, mounting(t, "./large:/c:ro, ./conf:/d:ro", compose.Past{}), "large", "cannot upload ./large: it exceeds 256 KiB")
-	staysOnHost(t, mounting(t, "./large/x:/c:ro", compose.Past{}), "large/x", "256 KiB")
-	staysOnHost(t, mounting(t, "./:/c:ro, ./conf:/d", compose.Past{}), "conf", "256 KiB")
-	o := mounting(t, "./large:/c", compose.Past{})
-	runtest.OK(t, os.Truncate(o.Dir+"/large/x", 5<<30))
-	staysOnHost(t, o, "large", "4 GiB")
-	o = mounting(t, "./conf:/c:ro, ./data:/d", compose.Past{})
-	runtest.OK(t, os.Symlink(t.TempDir(), filepath.Join(o.Dir, "data")))
-	staysOnHost(t, o, "data", "./data is a symbolic link that leaves the project")
+func TestEarlierHostPathWarnsThatEditsDoNotArrive(t *testing.T) {
+	awaited := workload.Mount{Type: workload.MountBind, Source: "/srv/shop/conf", Target: "/c"}
+	past := compose.Past{Services: []workload.Service{{Name: "web", Spec: workload.ContainerSpec{Mounts: []workload.Mount{awaited}}}}}
+	r := load(t, mounting(t, "./conf:/c", past))
+	if notes := fmt.Sprint(r.Warnings); !strings.Contains(notes, "do not deliver its edits") || !strings.Contains(notes, "--convert-paths") {
+		t.Errorf("got the notes %s, want a warning with the command that converts the path", notes)
+	}
+	if m := r.App.Services[0].Spec.Mounts[0]; m.CreatePath {
+		t.Errorf("mount = %+v, want no node to create a path that was left to the user", m)
+	}
+}
+
+func TestRolledBackConversionKeepsTheHostPath(t *testing.T) {
+	mountOf := func(source string) []workload.Service {
+		mounts := []workload.Mount{{Type: workload.MountBind, Source: source, Target: "/c", CreatePath: true}}
+		return []workload.Service{{Name: "web", Spec: workload.ContainerSpec{Mounts: mounts}}}
+	}
+	running := workload.App{Name: "my-shop", Services: mountOf("/srv/shop/conf")}
+	running.Services[0].Placement.Node = "attic"
+	o := mounting(t, "./conf:/c", compose.Past{
+		Services: mountOf(ownSpace + "conf"),
+		Current:  map[string]string{ownSpace + "conf": ""},
+		Paths:    []string{ownSpace + "conf", "/srv/shop/conf"},
+	})
+	o.Keep = func(string, string) compose.Home { return compose.Home{} }
+	o.Deployed = func(string) compose.Deployed { return compose.Deployed{App: running} }
+	got := load(t, o).App.Services[0]
+	if got.Spec.Mounts[0].Source != "/srv/shop/conf" || got.Placement.Node != "attic" {
+		t.Errorf("got %+v on %q, want /srv/shop/conf on attic", got.Spec.Mounts, got.Placement.Node)
+	}
+}
+
+func TestLargeReadOnlyFileIsSentOnce(t *testing.T) {
+	r := load(t, mounting(t, "./large/x:/c:ro", compose.Past{Layers: true}))
+	if use := r.App.Services[0].Spec.Secrets[0]; !use.SingleFile() || use.Layers(r.App.Name) != r.Layered[0].Image {
+		t.Fatalf("got %+v, want a single file in the image %s", use, r.Layered[0].Image)
+	}
+	o := mounting(t, "./large/x:/c:ro", compose.Past{Layers: true})
+	past := deployed(load(t, o))
+	o.Past = func(string) compose.Past { return past }
+	if again := load(t, o); len(again.Files)+len(again.Layered) > 0 {
+		t.Errorf("an unchanged file is sent again: %+v", again.Layered)
+	}
 }
 
 func TestUnsuitableProjectFilesAreRefused(t *testing.T) {

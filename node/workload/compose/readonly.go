@@ -38,13 +38,46 @@ func (s *service) uploadDirectory(target, rel string) error {
 				return true
 			}
 			private := workload.SecretUse{Name: name}.Private()
-			return !private && s.hasNormalized(secret, normalized)
+			return s.equalsMerged(secret, target, private, files) || !private && s.hasNormalized(secret, normalized)
 		}
 		if before, ok := s.space.uploaded(s.out.Name, target, workload.KindSecret); ok && hasSameFiles(before.Name) {
 			s.useArchive(target, before.Name)
 			return nil
 		}
 	}
+	return s.uploadArchive(target, name, size, files)
+}
+
+// uploadLargeFile mounts a read-only file that is too large for a config. It travels as a directory with that one file.
+func (s *service) uploadLargeFile(target, rel string) error {
+	setOwner := s.reader()
+	if s.folder != "" {
+		setOwner = normalize
+	}
+	files := archive{dir: s.dir, rel: rel, adjust: func(h *tar.Header) {
+		setOwner(h)
+		h.Name = workload.SingleFileName
+	}}
+	size, err := files.layeredSize()
+	if err != nil {
+		return err
+	}
+	list, err := files.list()
+	if err != nil {
+		return err
+	}
+	name := s.uploadName(rel, list) + workload.SingleFileMark
+	before, _ := s.space.uploaded(s.out.Name, target, workload.KindSecret)
+	if strings.HasPrefix(before.Name, name+"-") {
+		s.useArchive(target, before.Name)
+		return nil
+	}
+	return s.uploadArchive(target, name, size, files)
+}
+
+// uploadArchive mounts files from a new secret, which lists their layers if they do not fit into it.
+func (s *service) uploadArchive(target, name string, size int64, files archive) error {
+	rel := files.rel
 	content, err := files.secret()
 	if errors.Is(err, errTooLarge) && s.space.Layers {
 		name += workload.LayersMark

@@ -1,7 +1,7 @@
 package compose
 
 import (
-	"errors"
+	"cmp"
 	"maps"
 	"path"
 	"slices"
@@ -21,9 +21,8 @@ type Past struct {
 	Current map[string]string
 	// Paths lists the host paths of the app's data, even if the app was removed.
 	Paths []string
-	// InPlace keeps relative paths as host paths, as for a project that is on a node. It has no effect on an app whose
-	// project files are already in the cluster.
-	InPlace bool
+	// Convert gives up the host paths that earlier deploys have made of project paths; see Result.Conversions.
+	Convert bool
 	// Layers means that the caller supports Result.Layered.
 	Layers bool
 	// Partial means that the project may lack the read-only paths that were uploaded before, as a file in the console's
@@ -32,27 +31,32 @@ type Past struct {
 	// Stored, if set, returns the name under which the cluster already has this content of one of the app's secrets, or
 	// "".
 	Stored func(secret string, content []byte) string `json:"-"`
+	// Includes, if set, reports whether a secret with a directory already has all the files of an archive.
+	Includes func(secret string, archive []byte) bool `json:"-"`
 }
 
 // space decides where the project's paths are on the nodes. Its paths are relative to the project directory.
 type space struct {
 	Past
-	// onHost lists the paths that remain host paths, and writes the other ones that services write to.
+	// onHost lists the paths that earlier deploys have made host paths, and writes the other ones that services write
+	// to.
 	onHost, writes []string
+	// absolute lists the sources in the project directory that the files spell as absolute paths, and so are host paths.
+	absolute []string
+	// converted lists the paths that Convert takes from the host.
+	converted []string
 	// roots lists the paths that have their own name in the app's space.
 	roots []string
 	// fills has, by root, the name of the secret with its first contents, or "".
 	fills map[string]string
-	// left has the reason for each path that remains a host path because it cannot be uploaded.
-	left map[string]error
 }
 
 // use is a mount of a project path.
 type use struct {
 	types.ServiceVolumeConfig
 	service, rel string
-	// single means that the service has one instance.
-	single bool
+	// absolute means that the file spells the source as an absolute path.
+	absolute bool
 }
 
 // ownName returns the name of a project path in the app's space, which is flat; see workload.IsOwnPath.
@@ -86,63 +90,63 @@ func (p *project) relative(source string) string {
 // planSpace sets p.space if the project's files must come along.
 func (p *project) planSpace() {
 	var uses []use
-	var absolute []string
+	var outside []string
 	for name, s := range p.compose.Services {
 		for _, v := range s.Volumes {
 			if rel := p.relative(clean(v.Source)); v.Type == types.VolumeTypeBind && rel != "" {
-				single := s.GetScale() == 1 && (s.Deploy == nil || s.Deploy.Mode != string(workload.ModeGlobal))
-				uses = append(uses, use{ServiceVolumeConfig: v, service: p.names[name], rel: rel, single: single})
+				absolute := strings.HasPrefix(p.spelledSource(name, v.Target), "/")
+				uses = append(uses, use{ServiceVolumeConfig: v, service: p.names[name], rel: rel, absolute: absolute})
 			} else {
-				absolute = append(absolute, clean(v.Source))
+				outside = append(outside, clean(v.Source))
 			}
 		}
 	}
 	if p.past == nil || len(uses) == 0 || len(p.errors) > 0 {
 		return
 	}
-	sp := &space{Past: p.fromDeployed(p.past(p.app.Name)), fills: map[string]string{}, left: map[string]error{}}
+	sp := &space{Past: p.fromDeployed(p.past(p.app.Name)), fills: map[string]string{}}
 	for _, kept := range slices.AppendSeq(slices.Clone(sp.Paths), maps.Keys(sp.Current)) {
 		if rest, ok := strings.CutPrefix(kept, workload.OwnPath(p.app.Name, "")); ok {
 			name, _, _ := strings.Cut(rest, "/")
 			sp.roots = append(sp.roots, projectPath(name))
 		}
 	}
-	uploaded := func(s workload.Service) bool {
-		return slices.ContainsFunc(s.Spec.Secrets, workload.SecretUse.FromProject)
-	}
-	if sp.InPlace && len(sp.roots) == 0 && !slices.ContainsFunc(sp.Services, uploaded) {
-		return
-	}
-	for _, u := range uses {
-		if sp.root(u.rel) == "" && sp.wasOnHost(u.service, clean(u.Target), u.rel, absolute) {
-			sp.onHost = append(sp.onHost, u.rel)
-		}
-	}
 	// Parents first.
 	lean.SortFunc(uses, func(a, b use) int { return len(path.Join("/", a.rel)) - len(path.Join("/", b.rel)) })
-	kept := slices.Clip(sp.roots)
-	sp.addRoots(uses)
-	for _, u := range uses {
-		related := func(rel string) bool { return inside(rel, u.rel) || inside(u.rel, rel) }
-		inCluster := slices.ContainsFunc(kept, related) || slices.ContainsFunc(uses, func(o use) bool {
-			return related(o.rel) && sp.wasUploaded(o.service, clean(o.Target)) && (o.rel == u.rel || !p.isConfig(o))
-		})
-		if !inCluster && !sp.staysOnHost(u.rel) {
-			if err := p.obstacle(sp, u); errors.Is(err, errTooLarge) || errors.Is(err, errLeaves) {
-				sp.left[u.rel] = err
-			}
-		}
-	}
-	sp.onHost = slices.AppendSeq(sp.onHost, maps.Keys(sp.left))
-	sp.roots = kept
-	sp.writes = nil
+	uses = sp.takeAbsolute(uses)
+	p.findHostPaths(sp, uses, slices.Concat(outside, sp.absolute))
 	sp.addRoots(uses)
 	p.space = sp
 }
 
+// spelledSource returns the source of a service's mount as the file has it, without variables substituted, or "".
+func (p *project) spelledSource(service, target string) string {
+	short := p.sources.value([]string{"services", service, "volumes", "~:" + target})
+	long := p.sources.value([]string{"services", service, "volumes", "~" + target, "source"})
+	if n := cmp.Or(short, long); n != nil {
+		return n.Value
+	}
+	return ""
+}
+
+// takeAbsolute sets sp.absolute, and returns the other uses. A path that the cluster already has stays there, however
+// it is spelled.
+func (sp *space) takeAbsolute(uses []use) (others []use) {
+	for _, u := range uses {
+		comesAlong := slices.ContainsFunc(uses, func(o use) bool {
+			return o.rel == u.rel && (!o.absolute || sp.wasUploaded(o.service, clean(o.Target)))
+		})
+		if comesAlong || sp.root(u.rel) != "" {
+			others = append(others, u)
+		} else {
+			sp.absolute = append(sp.absolute, clean(u.Source))
+		}
+	}
+	return others
+}
+
 // addRoots adds the paths that services write to in the app's space. Parents must come first.
 func (sp *space) addRoots(uses []use) {
-	sp.roots = slices.Clone(sp.roots)
 	for _, u := range uses {
 		if u.ReadOnly || sp.staysOnHost(u.rel) {
 			continue
@@ -156,81 +160,10 @@ func (sp *space) addRoots(uses []use) {
 	sp.roots = slices.Compact(sp.roots)
 }
 
-// isConfig reports whether a mount is uploaded as a config.
-func (p *project) isConfig(u use) bool {
-	info, err := p.folder.stat(clean(u.Source))
-	return u.ReadOnly && err == nil && info.Mode().IsRegular() && info.Size() <= workload.MaxFileBytes
-}
-
-// obstacle returns the error that uploading a path would give.
-func (p *project) obstacle(sp *space, u use) error {
-	info, err := p.folder.stat(clean(u.Source))
-	switch {
-	case err != nil, p.isConfig(u), sp.isWritten(u.rel) && (u.ReadOnly || sp.root(u.rel) != u.rel): // its root decides
-		return nil
-	case u.ReadOnly && !info.IsDir():
-		return only(info.Mode().IsRegular(), errTooLarge)
-	case u.ReadOnly && sp.Layers:
-		_, err = archive{p.dir, u.rel, sp.nested(u.rel), normalize}.layeredSize()
-		return err
-	case u.ReadOnly:
-		_, err = archive{p.dir, u.rel, sp.nested(u.rel), normalize}.secret()
-		return err
-	}
-	files := archive{p.dir, u.rel, sp.nested(u.rel), p.ownership(u.rel)}
-	if _, err = files.secret(); errors.Is(err, errTooLarge) && p.folder == "" && u.single {
-		_, err = files.importSize()
-	}
-	return err
-}
-
 // isLeftOver reports whether a node has data at a path in the app's space that the latest revision does not write to.
 func (sp *space) isLeftOver(own string) bool {
 	within := func(path string) bool { return workload.PathWithin(path, own) }
 	return slices.ContainsFunc(sp.Paths, within) && !slices.ContainsFunc(slices.Collect(maps.Keys(sp.Current)), within)
-}
-
-// awaited reports whether a node must not create a host path, because an earlier deploy left its files to the user.
-func (sp *space) awaited(service, target, rel string) bool {
-	return slices.ContainsFunc(sp.Services, func(s workload.Service) bool {
-		return slices.ContainsFunc(s.Spec.Mounts, func(m workload.Mount) bool {
-			if m.Type != workload.MountBind || m.CreatePath {
-				return false
-			}
-			sameMount := s.Name == service && m.Target == target
-			return strings.HasSuffix(m.Source, "/"+rel) || sameMount
-		})
-	})
-}
-
-// wasOnHost reports whether an earlier deploy, perhaps from another directory, has made rel a host path. The paths in
-// absolute are known to be something else.
-func (sp *space) wasOnHost(service, target, rel string, absolute []string) bool {
-	other := func(hostPath string) bool {
-		return workload.PathWithin(hostPath, workload.AppsDir) ||
-			onEveryBoard(hostPath) ||
-			slices.Contains(absolute, hostPath)
-	}
-	paths := slices.Clone(sp.Paths)
-	for _, s := range sp.Services {
-		for _, m := range s.Spec.Mounts {
-			if m.Type != workload.MountBind || workload.PathWithin(m.Source, workload.AppsDir) {
-				continue
-			}
-			if s.Name == service && m.Target == target && (!m.ReadOnly || rel == ".") {
-				return true
-			}
-			paths = append(paths, m.Source)
-		}
-	}
-	return slices.ContainsFunc(paths, func(hostPath string) bool {
-		return !other(hostPath) && strings.HasSuffix(hostPath, "/"+rel)
-	})
-}
-
-func (sp *space) staysOnHost(rel string) bool {
-	overlaps := func(o string) bool { return inside(rel, o) || inside(o, rel) }
-	return sp.root(rel) == "" && slices.ContainsFunc(sp.onHost, overlaps)
 }
 
 // root returns the innermost root that contains rel, or "".

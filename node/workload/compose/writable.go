@@ -78,6 +78,25 @@ func (r *Result) Deliver(w Writable, delivery string, fresh bool, secret string)
 	}
 }
 
+// Relist reads the writable paths again, for a caller that has stopped the services which were writing to them. Call it
+// before Deliver. A path that can no longer be read keeps its earlier list.
+func (r *Result) Relist() {
+	for i, w := range r.Writable {
+		if w.files.adjust == nil { // the project lacks the path
+			continue
+		}
+		files, err := w.files.list()
+		if err != nil {
+			continue
+		}
+		r.Writable[i].Files = files
+		r.Writable[i].Secret.Content = nil
+		if content, err := w.files.secret(); err == nil && w.Secret.Name != "" {
+			r.Writable[i].Secret.Content = content
+		}
+	}
+}
+
 // setDelivery reports whether the spec mounts own or a part of it.
 func setDelivery(spec *workload.ContainerSpec, own, delivery string) (found bool) {
 	for n, m := range spec.Mounts {

@@ -23,6 +23,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/node/workload/keptproject"
+	"piccolo.io/piccolo/topology/textfile"
 )
 
 // AppFetchCommand returns `piccolo app fetch`.
@@ -169,7 +170,7 @@ func (a *Commands) compareProject(out *fetchResult, dir *os.Root, project keptpr
 	isOriginal := err != nil
 	env := readLocalEnv(dir, project)
 	for _, f := range project.Files {
-		local := readLocalFile(dir, f.Path)
+		local := readLocalFile(dir, project, f.Path)
 		if f.HasText() && local.HasText() && slices.Contains(env.files, f.Path) {
 			compared, err := env.compare(dir, local, f, baseline, update)
 			if err != nil {
@@ -250,7 +251,7 @@ func compareFile(local, kept keptproject.ProjectFile, baseline deploy.Baseline) 
 }
 
 // readLocalFile returns the zero value for a missing file, and no text for one that the cluster would not keep.
-func readLocalFile(dir *os.Root, path string) keptproject.ProjectFile {
+func readLocalFile(dir *os.Root, project keptproject.Project, path string) keptproject.ProjectFile {
 	if _, err := dir.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return keptproject.ProjectFile{}
 	}
@@ -259,12 +260,26 @@ func readLocalFile(dir *os.Root, path string) keptproject.ProjectFile {
 		return other
 	}
 	text, err := dir.ReadFile(path)
+	if !keptproject.IsText(string(text)) && !isMounted(project, path) { // a deploy keeps UTF-16 as UTF-8
+		text = textfile.Decode(text)
+	}
 	if err != nil || !keptproject.IsText(string(text)) {
 		return other
 	}
 	return keptproject.ProjectFile{Path: path, Text: string(text)}
 }
 
+// isMounted reports whether a container gets the bytes of a file through a mount.
+func isMounted(project keptproject.Project, path string) bool {
+	for _, mounted := range project.Uploads {
+		if mounted == "." || workload.PathWithin(path, mounted) {
+			return true
+		}
+	}
+	return project.File(path).Writable
+}
+
+// replaceLocalFile writes the cluster's version of a file. It keeps the owner and mode of an existing one.
 func replaceLocalFile(dir *os.Root, local, kept keptproject.ProjectFile) error {
 	if local.Path == "" {
 		return compose.WriteFile(dir, kept)
@@ -273,7 +288,20 @@ func replaceLocalFile(dir *os.Root, local, kept keptproject.ProjectFile) error {
 	if err != nil {
 		return err
 	}
-	return renameio.WriteFile(path, []byte(kept.Text), 0o600, renameio.WithExistingPermissions())
+	info, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	file, err := renameio.NewPendingFile(path, renameio.WithExistingPermissions())
+	if err != nil {
+		return err
+	}
+	defer func() { _ = file.Cleanup() }() // no-op after a successful replace
+	_ = file.Chown(compose.OwnerOf(info)) // only root may give a file away, and only root needs to
+	if _, err := file.WriteString(kept.Text); err != nil {
+		return err
+	}
+	return file.CloseAtomicallyReplace()
 }
 
 func (a *Commands) fetchPage(w io.Writer, r fetchResult) {

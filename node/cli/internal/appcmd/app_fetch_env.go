@@ -24,7 +24,7 @@ func readLocalEnv(dir *os.Root, project keptproject.Project) localEnv {
 	e.here.Files = slices.Clone(project.Files)
 	e.there.Files = slices.Clone(project.Files)
 	for i, f := range project.Files {
-		local := readLocalFile(dir, f.Path)
+		local := readLocalFile(dir, project, f.Path)
 		if !f.HasText() || !local.HasText() {
 			continue
 		}

@@ -1,6 +1,7 @@
 package appcmd
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -10,14 +11,27 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/clusters"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/compose"
 )
+
+// pastOfChildren is like past, for an app of child clusters. It sets a.inChildren.
+func (a *Commands) pastOfChildren(ctx context.Context, conn *client.HTTP, app string) (compose.Past, error) {
+	var err error
+	a.inChildren, err = deploy.GetClusterAppMounts.Call(ctx, conn, app)
+	if err != nil && kit.NotFound(err) {
+		err = api.Conflictf("this cluster is too old to send the files of a project to child clusters").
+			WithHint("upgrade it with `piccolo upgrade`")
+	}
+	return deploy.Past([]workload.App{a.inChildren}, nil), err
+}
 
 // deployToChildren deploys an app to the child clusters.
 func (a *Commands) deployToChildren(c *ucli.Context, conn *client.HTTP, files []string) error {
-	for _, other := range []string{"dry-run", "build", "push", "force-recreate", "wait"} {
+	for _, other := range []string{"dry-run", "build", "push", "force-recreate", "wait", "convert-paths"} {
 		if c.IsSet(other) {
 			return api.Invalidf("flags --clusters and --%s cannot be combined", other).
 				WithHint("run `piccolo --cluster NAME deploy --%s` for a single cluster", other)
@@ -41,6 +55,9 @@ func (a *Commands) deployToChildren(c *ucli.Context, conn *client.HTTP, files []
 		return api.Invalidf("service %s is built from a directory that exists only on this machine",
 			read.Builds[0].Service).
 			WithHint("use an image that the child clusters can pull")
+	}
+	if err := deploy.DeliverToChildren(&read, a.inChildren); err != nil {
+		return err
 	}
 	app := workload.ClusterApp{App: read.App, Selector: selector}
 	for _, f := range read.Files {

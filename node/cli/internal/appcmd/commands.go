@@ -4,6 +4,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/cli/internal/kit"
+	"piccolo.io/piccolo/node/workload"
 )
 
 // Commands declares and runs the commands that deploy and change apps.
@@ -17,6 +18,8 @@ type Commands struct {
 	baseline *baseline
 	// kept is the cluster's project of the app that is being deployed.
 	kept deploy.KeptProject
+	// inChildren has the mounts of the app that is being deployed to child clusters.
+	inChildren workload.App
 }
 
 // New returns the commands for one invocation.

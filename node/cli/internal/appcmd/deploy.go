@@ -71,7 +71,11 @@ func (a *Commands) DeployCommand() kit.Command {
 			&ucli.BoolFlag{
 				Name:    "yes",
 				Aliases: []string{"y"},
-				Usage:   "do not ask before undoing a change made elsewhere",
+				Usage:   "undo a rollback, a scale or a change made elsewhere without asking",
+			},
+			&ucli.BoolFlag{
+				Name:  "convert-paths",
+				Usage: "copy the project paths that are still host paths to the cluster, so that edits arrive",
 			},
 			orphansFlag(),
 		}, fileChoiceFlags(), fromFlags()),
@@ -89,31 +93,47 @@ func (a *Commands) deploy(c *ucli.Context, conn *client.HTTP, files []string) er
 		return a.deployToChildren(c, conn, files)
 	}
 	read, err := a.readCompose(c, conn, files)
-	if err == nil {
-		a.selectServices(c, conn, read)
-		err = a.confirmUndoing(c, read)
-	}
-	var deliveries *deploy.Deliveries
-	if err == nil {
-		deliveries, err = a.planFiles(c, conn, &read)
-	}
 	if err != nil {
 		return err
+	}
+	a.selectServices(c, conn, read)
+	if err := a.confirmName(c, conn, read); err != nil {
+		return err
+	}
+	if err := a.confirmUndoing(c, conn, read); err != nil {
+		return err
+	}
+	send := a.deployProject
+	if len(read.Conversions) > 0 {
+		send = a.convertAndDeploy
+	}
+	d, err := send(c, conn, read)
+	if err != nil || c.Bool("dry-run") {
+		return err
+	}
+	return a.followDeploy(c, conn, d)
+}
+
+// deployProject sends a project to the cluster. A dry run prints its plan instead.
+func (a *Commands) deployProject(c *ucli.Context, conn *client.HTTP, read compose.Result) (d api.Deployment, _ error) {
+	deliveries, err := a.planFiles(c, conn, &read)
+	if err != nil {
+		return d, err
 	}
 	edits := deploy.EditsOf(a.kept.Project, read, deliveries)
 	if c.Bool("dry-run") {
 		a.addDryRunNotes(read)
 		if err := a.tryDeploy(c, conn, read, deliveries, edits); err != nil {
-			return err
+			return d, err
 		}
-		return a.checkLocalImages(c.Context, conn, read, c.Bool("push"))
+		return d, a.checkLocalImages(c.Context, conn, read, c.Bool("push"))
 	}
 	a.baseline = readBaseline(c.Context, conn, read.App.Name, edits)
 	if err := makeDirs(read.Dirs); err != nil {
-		return err
+		return d, err
 	}
 	if err := a.build(c.Context, conn, read.App, read.Builds); err != nil {
-		return err
+		return d, err
 	}
 	app, changes, err := deploy.PutFiles(c.Context, conn.PutFile, read.App, read.Files)
 	for _, f := range changes {
@@ -122,18 +142,23 @@ func (a *Commands) deploy(c *ucli.Context, conn *client.HTTP, files []string) er
 		}
 	}
 	if err != nil {
-		return err
+		return d, err
 	}
 	if err := a.sendFiles(c.Context, conn, app, read.Imports, deliveries); err != nil {
-		return err
+		return d, err
 	}
 	app.Original = read.Text
 	app.Project = read.Project
-	d, err := a.deployPushed(c.Context, conn, app, c.Bool("push"))
+	d, err = a.deployPushed(c.Context, conn, app, c.Bool("push"))
 	if err != nil {
-		return err
+		return d, err
 	}
 	a.rememberDeploy(c.Context, conn, read, d)
+	return d, nil
+}
+
+// followDeploy prints the result of a deploy.
+func (a *Commands) followDeploy(c *ucli.Context, conn *client.HTTP, d api.Deployment) error {
 	for _, image := range d.Loose {
 		if a.engineWith(c.Context, image) != nil {
 			a.remarks.warn(unresolvedLocalImage(image))
@@ -163,10 +188,12 @@ func (a *Commands) readCompose(c *ucli.Context, conn *client.HTTP, files []strin
 	var homeErr, denied error
 	o := a.deployOptions(c, files)
 	o.Past = func(app string) compose.Past {
-		if c.IsSet("clusters") { // each child has its own past
-			return compose.Past{InPlace: true}
+		ask := a.past
+		if c.IsSet("clusters") {
+			ask = a.pastOfChildren
 		}
-		past, err := a.past(c.Context, conn, app)
+		past, err := ask(c.Context, conn, app)
+		past.Convert = c.Bool("convert-paths")
 		homeErr = cmp.Or(homeErr, err)
 		return past
 	}

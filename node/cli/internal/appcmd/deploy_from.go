@@ -37,7 +37,7 @@ func fromFlags() []ucli.Flag {
 func (a *Commands) deployFrom(c *ucli.Context, conn *client.HTTP, files []string) error {
 	localFlags := []string{
 		"file", "project-directory", "env-file", "profile",
-		"build", "push", "dry-run", "clusters", "force-recreate", "no-deps",
+		"build", "push", "dry-run", "clusters", "force-recreate", "no-deps", "convert-paths",
 	}
 	for _, name := range localFlags {
 		if c.IsSet(name) {

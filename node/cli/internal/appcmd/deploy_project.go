@@ -28,11 +28,11 @@ import (
 	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
-// past calls deploy.Past for Compose files read on this machine, which may itself be a node.
+// past calls deploy.Past for Compose files read on this machine.
 func (a *Commands) past(ctx context.Context, conn *client.HTTP, app string) (compose.Past, error) {
 	revisions, err := conn.Revisions(ctx, app)
 	if err != nil && !kit.NotFound(err) {
-		return compose.Past{InPlace: true}, err
+		return compose.Past{}, err
 	}
 	paths, err := deploy.ListPaths.Call(ctx, conn, app)
 	past := deploy.Past(revisions.Value, paths)
@@ -43,8 +43,13 @@ func (a *Commands) past(ctx context.Context, conn *client.HTTP, app string) (com
 		}
 		return have.Name
 	}
+	past.Includes = func(secret string, archive []byte) bool {
+		withoutVersion := secret[:strings.LastIndex(secret, "-")]
+		merged := api.FileContent{Content: archive, App: app, Base: secret}
+		have, err := conn.TryFile(ctx, workload.KindSecret, withoutVersion, merged)
+		return err == nil && !have.Changed && have.Name == secret
+	}
 	past.Layers = true
-	past.InPlace = !a.Remote || err != nil
 	return past, err
 }
 

@@ -9,16 +9,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/google/renameio/v2"
-	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/deploy"
-	"piccolo.io/piccolo/node/cli/internal/display"
-	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/topology/lean"
@@ -30,47 +26,6 @@ const maxBaselines = 200
 // keptProject returns the project of a revision, or of the running one if that is 0. A new app has none.
 func keptProject(ctx context.Context, conn *client.HTTP, app string, revision int) (deploy.KeptProject, error) {
 	return deploy.IfKept(deploy.GetProject.Call(ctx, conn, api.AppConfigQuery{App: app, Revision: revision}))
-}
-
-// confirmUndoing warns if the deploy undoes a change that was made elsewhere. On a terminal, it asks first.
-func (a *Commands) confirmUndoing(c *ucli.Context, read compose.Result) error {
-	if a.kept.Project == nil {
-		return nil
-	}
-	interactive := a.IsTerminal(a.Streams.In) && a.IsTerminal(a.Streams.Err)
-	kept := a.kept
-	if interactive { // a user's laptops share one name; only a script's fresh checkout is presumed to be current
-		kept.Caller = ""
-	}
-	baseline := a.projectBaseline(read.Dir, *kept.Project)
-	undone := kept.Undone(read.Project, baseline, time.Local)
-	dropped := deploy.Dropped(kept.Project, read.Project)
-	dropsUnfetched := len(dropped) > 0 && baseline.Fetched && !isFetched(read.Dir)
-	if dropsUnfetched {
-		undone = append(undone, fmt.Sprintf("%s is missing, so this deploy removes what was not fetched: %s",
-			compose.FetchedFile, dropped.List("")))
-	}
-	if len(undone) == 0 {
-		return nil
-	}
-	if !interactive || c.Bool("dry-run") || c.Bool("yes") {
-		a.warnings(undone)
-		return nil
-	}
-	for _, text := range undone {
-		a.Notef("Warning: %s", display.Sanitize(text))
-	}
-	if a.Agrees(c.Context, "Deploy anyway?") {
-		return nil
-	}
-	if dropsUnfetched {
-		a.Notef("Nothing was changed. Run `piccolo app fetch %s NEW_DIRECTORY`, and copy %s from there.",
-			display.Sanitize(read.App.Name), compose.FetchedFile)
-		return kit.ExitCode(1)
-	}
-	a.Notef("Nothing was changed. To get the change, run `piccolo app fetch %s %s --update`.",
-		display.Sanitize(read.App.Name), display.Sanitize(fromWorkingDirectory(read.Dir)))
-	return kit.ExitCode(1)
 }
 
 func isFetched(dir string) bool {

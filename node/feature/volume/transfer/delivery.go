@@ -52,6 +52,8 @@ type Delivery struct {
 	Paths tree.Choices `json:"paths,omitzero"`
 	// Inspect asks for Comparison.Written.
 	Inspect bool `json:"inspect,omitempty"`
+	// Rollback asks a comparison for the conflicts of a return to the delivery ID.
+	Rollback bool `json:"rollback,omitempty"`
 	// Plain is the host path that the place stands for. It differs for a protected volume.
 	Plain string `json:"plain,omitempty"`
 	// Revision is that of the instance that is about to start.
@@ -137,6 +139,16 @@ func (n Node) Compare(ctx context.Context, path string, d Delivery, files io.Rea
 		return c, err
 	}
 	return c, json.Unmarshal([]byte(answer.String()), &c)
+}
+
+// RollbackFormat is the first format whose nodes support RollbackConflicts.
+const RollbackFormat = 6
+
+// RollbackConflicts returns the files that would make Deliver fail for an earlier delivery. It has the same arguments.
+func (n Node) RollbackConflicts(ctx context.Context, path string, d Delivery, archive io.Reader) (tree.Tree, error) {
+	d.Rollback = true
+	c, err := n.Compare(ctx, path, d, archive)
+	return c.Conflicts, err
 }
 
 // Prepare stores a delivery beside a path, and changes nothing in it. files is a tree.Tree in JSON, followed by a

@@ -106,6 +106,13 @@ func (j job) onProject(ctx context.Context, in io.Reader, out io.Writer) (skippe
 	case doKeepRestored:
 		return "", p.keepRestored()
 	}
+	if p.Rollback {
+		conflicts, err := p.rollbackConflicts(in)
+		if err != nil {
+			return "", err
+		}
+		return "", json.NewEncoder(out).Encode(Comparison{Exists: true, Conflicts: conflicts})
+	}
 	var files tree.Tree
 	listing := json.NewDecoder(io.LimitReader(in, MaxListing))
 	if err := listing.Decode(&files); err != nil || files.Digest() != p.Delivery.Digest {
@@ -481,6 +488,36 @@ func (p *project) deliver(in io.Reader) (skipped string, err error) {
 	return err.Error(), p.adopt(p.ID, last)
 }
 
+// rollbackConflicts returns the conflicts that deliver would find, and changes nothing.
+func (p *project) rollbackConflicts(in io.Reader) (tree.Tree, error) {
+	archive, err := io.ReadAll(io.LimitReader(in, workload.MaxFileBytes))
+	if err != nil || !p.known || p.Current == p.ID {
+		return nil, err
+	}
+	last, err := p.version(p.Current)
+	if err != nil {
+		return nil, err
+	}
+	next, err := p.version(p.ID)
+	if err != nil {
+		next = version{Files: treeOfArchive(archive)}
+		if next.Files.Digest() != tree.DigestOf(p.ID) { // the service will keep its files
+			return nil, nil
+		}
+	}
+	s, _ := p.statesFor(last, next)
+	_, conflicts := s.Plan()
+	return conflicts, nil
+}
+
+// statesFor returns the states for a change from the last delivery to the next, and the files that it leaves.
+func (p *project) statesFor(last, next version) (s tree.States, left tree.Tree) {
+	if next.Delivered {
+		return p.rollbackStates(last, next)
+	}
+	return p.deliveryStates(last, next)
+}
+
 // deliveryStates returns the states for a new delivery, and the files that it leaves.
 func (p *project) deliveryStates(last, next version) (s tree.States, left tree.Tree) {
 	base := last.deliveredFiles()
@@ -529,11 +566,7 @@ func restoreKeptFiles(s *tree.States, next version, base, earlier tree.Tree) {
 // update changes the files from those of the last delivery to those of the next.
 func (p *project) update(last, next version) error {
 	var s tree.States
-	if next.Delivered {
-		s, next.Left = p.rollbackStates(last, next)
-	} else {
-		s, next.Left = p.deliveryStates(last, next)
-	}
+	s, next.Left = p.statesFor(last, next)
 	if len(next.Left) > maxLeft {
 		deleted := func(name string, _ tree.Entry) bool { return inodeOf(filepath.Join(p.path, name)) == 0 }
 		maps.DeleteFunc(next.Left, deleted)

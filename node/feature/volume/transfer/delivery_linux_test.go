@@ -140,6 +140,48 @@ func (s *site) deploy(files string, d Delivery) (conflicts string) {
 	return conflicts
 }
 
+func TestRollbackConflictsAreThoseThatItWouldMeet(t *testing.T) {
+	for service, want := range map[string]string{"": "", "b=s": "", "a=s": "a", "new=s": "new"} {
+		s := filled(t, "a=1 b=1", true)
+		first := s.id
+		s.deploy("a=2 b=1 new=2", Delivery{})
+		s.write(service)
+		before := shown(t, s.path)
+
+		conflicts, err := inProcess().RollbackConflicts(t.Context(), s.path, Delivery{ID: first}, strings.NewReader(""))
+		must(t, err)
+		if got := strings.Join(conflicts.Paths(), " "); got != want {
+			t.Errorf("after the service wrote %q: conflicts = %q, want %q", service, got, want)
+		}
+		s.want(before)
+		if err := s.start(first); (err != nil) != (want != "") {
+			t.Errorf("after the service wrote %q: the rollback returned %v, although the conflicts are %q", service, err, want)
+		}
+	}
+}
+
+func TestDirectoryInAUsersProjectIsNotRenamed(t *testing.T) {
+	s := filled(t, "a=1", false)
+	project := filepath.Dir(s.path)
+	must(t, os.WriteFile(filepath.Join(project, "compose.yaml"), nil, 0o644))
+
+	_, importErr := inProcess().Import(t.Context(), Place{Path: s.path}, bytes.NewReader(packed(t, "a=2")), Options{})
+	_, asideErr := inProcess().SetAside(t.Context(), Place{Path: s.path})
+	for _, err := range []error{importErr, asideErr} {
+		if err == nil || !strings.Contains(err.Error(), "belongs to the project") {
+			t.Errorf("got %v, want a refusal", err)
+		}
+	}
+	if got, want := shown(t, project), "compose.yaml= data/ data/a=1"; got != want {
+		t.Errorf("the project has %q, want %q", got, want)
+	}
+
+	s.write("a")
+	_, err := inProcess().Import(t.Context(), Place{Path: s.path}, bytes.NewReader(packed(t, "a=2")), Options{})
+	must(t, err)
+	s.want("a=2")
+}
+
 func TestDeliveryMergesEditsOrReportsConflicts(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, service, project string

@@ -10,6 +10,10 @@ const DiskState = ({ value }) => html`<${State} value=${value} tone=${tones[valu
 const NodeLink = ({ name }) => html`<a href=${link('nodes', name)}>${name}</a>`;
 
 const refOf = (v) => (v.app ? `${v.app}/${v.volume}` : v.name);
+// A read-only path of a project has no page of its own.
+const VolumeLink = ({ volume: v }) => (v.read_only
+  ? html`<a href=${link('apps', v.app)}>${v.app}</a>: ${v.name}`
+  : html`<a href=${link('volumes', refOf(v))}>${refOf(v)}</a>`);
 const pathOf = (ref) => `/volumes/${encodeURIComponent(ref)}`;
 const bytes = (n) => (n === undefined ? '' : size(n));
 
@@ -19,7 +23,8 @@ const newOperation = (nodes) => (nodes.some((n) => n.role === 'master' && n.form
 // The stream includes neither volumes nor backups, so poll for them.
 const useRefresh = (milliseconds) => [useCluster().alerts, useTick(milliseconds)];
 
-function Protection({ volume: { disk, old }, backups }) {
+function Protection({ volume: { disk, old, read_only: readOnly }, backups }) {
+  if (readOnly) return 'read-only, from the project, in no volume backup';
   if (old) return 'old copy, not used';
   const copies = disk?.copies.map((c) => c.node).join(', ');
   const verdict = (b) => (b.severity === 'info' ? html`<${Note} text=${b.summary} />` : b.summary && html`
@@ -60,11 +65,11 @@ function Backups({ rows, error, reload }) {
 
 function List() {
   const refresh = useRefresh(5000);
-  const { data, error } = useLoad('/volumes/copies', refresh);
+  const { data, error } = useLoad('/volumes/copies?read_only=true', refresh);
   const backups = useLoad('/backups/status', refresh);
   const columns = [
-    { title: 'Volume', cell: (v) => html`<a href=${link('volumes', refOf(v))}>${refOf(v)}</a><${Note} text=${v.path ?? (v.target && `anonymous at ${v.target}`)} />` },
-    { title: 'Node', class: 'word', cell: (v) => html`<${NodeLink} name=${v.node_name} />${v.as_of && html`<small>lost</small>`}` },
+    { title: 'Volume', cell: (v) => html`<${VolumeLink} volume=${v} /><${Note} text=${v.path ?? (v.target && `anonymous at ${v.target}`)} />` },
+    { title: 'Node', class: 'word', cell: (v) => v.node_name && html`<${NodeLink} name=${v.node_name} />${v.as_of && html`<small>lost</small>`}` },
     { title: 'Protection', cell: (v) => backups.data && html`<${Protection} volume=${v} backups=${backups.data.filter((b) => b.name === refOf(v))} />` },
     { title: 'In use', class: 'tight', cell: (v) => (v.used_by?.length ? 'yes' : 'no') },
   ];
