@@ -31,6 +31,8 @@ func (d *daemon) toLeader() (func() (rest.Leader, error), error) {
 			return pki.Dial(ctx, address, config)
 		},
 	}
+	viaLong := via.Clone()
+	viaLong.ResponseHeaderTimeout = 0 // the request ends if the leader changes
 	return func() (rest.Leader, error) {
 		changed := d.member.LeaderChanged()
 		leader := d.member.Leader()
@@ -48,6 +50,7 @@ func (d *daemon) toLeader() (func() (rest.Leader, error), error) {
 				Hint:       "try again in a moment, or run `piccolo status` for details",
 			}
 		}
-		return rest.Leader{Address: workload.HostPort(nodes[i].IP, nodes[i].APIPort), Via: via, Changed: changed}, nil
+		address := workload.HostPort(nodes[i].IP, nodes[i].APIPort)
+		return rest.Leader{Address: address, Via: via, ViaLong: viaLong, Changed: changed}, nil
 	}, nil
 }

@@ -28,7 +28,7 @@ const rootHeader = "Piccolo-Root"
 const fromHeader = "Piccolo-From"
 
 // passToLeader forwards the request if another master is the leader.
-func (h *Handler) passToLeader(c *call) (passed bool, err error) {
+func (h *Handler) passToLeader(c *call, long bool) (passed bool, err error) {
 	if c.principal.Kind == auth.KindNode && c.principal.Role == topology.RoleMaster && c.Header.Get(rootHeader) != "" {
 		c.principal = auth.Local(c.principal.ID, c.principal.Role)
 	}
@@ -64,7 +64,11 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 	if session != nil { // the leader gets only the credential, so it would not notice a sign-out
 		go h.whileAllowed(ctx, *c, func(auth.Principal) error { return nil }, func() {}, func(error) { cancel() })
 	}
-	relay(*c, leader.Via, func(r *httputil.ProxyRequest) {
+	via := leader.Via
+	if long {
+		via = leader.ViaLong
+	}
+	relay(*c, via, func(r *httputil.ProxyRequest) {
 		r.SetURL(&url.URL{Scheme: "https", Host: leader.Address})
 		// Restore the header in case "Connection: Authorization" removed it. Without it, the leader would treat the
 		// request as this master's own.

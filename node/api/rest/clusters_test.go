@@ -35,7 +35,7 @@ func TestForwardingGrantsNoRights(t *testing.T) {
 			}
 			return c.Master.Authenticate(ctx, bearer)
 		}
-		o.Leader = func() (rest.Leader, error) { return rest.Leader{Address: "10.0.0.2:7443", Via: l}, nil }
+		o.Leader = func() (rest.Leader, error) { return rest.Leader{Address: "10.0.0.2:7443", Via: l, ViaLong: l}, nil }
 	})
 	s, socket, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	ask := func(x *caller, change ...func(*http.Request)) *http.Request {

@@ -69,6 +69,8 @@ type HandlerOptions struct {
 type Leader struct {
 	Address string // host:port
 	Via     http.RoundTripper
+	// ViaLong is like Via, but has no timeout for the headers. A long operation may send none before its result.
+	ViaLong http.RoundTripper
 	// Changed is closed when the leader changes.
 	Changed <-chan struct{}
 }
@@ -201,7 +203,7 @@ func (h *Handler) run(route route, w http.ResponseWriter, r *http.Request) (err 
 		}
 	}
 	if route.ServedBy == op.Leader {
-		if passed, err := h.passToLeader(&c); err != nil || passed {
+		if passed, err := h.passToLeader(&c, route.Is(op.Long)); err != nil || passed {
 			return err
 		}
 	}

@@ -158,6 +158,9 @@ func (l *leader) admit(ctx context.Context, p auth.Principal, r Request) (id str
 			writes = append(writes, l.records.Delete(old.Key, old.Revision))
 		}
 	}
+	l.mu.Lock()
+	delete(l.runs, record.ID) // a record that was just displaced may have had this ID
+	l.mu.Unlock()
 	return record.ID, true, l.writer.Commit(ctx, writes...)
 }
 

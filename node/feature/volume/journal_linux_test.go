@@ -332,7 +332,9 @@ func TestImportFromAPipeThroughAFollowerOutlastsAnInterruption(t *testing.T) {
 	t.Cleanup(toLeader.CloseIdleConnections)
 	_, socket, _ := c.Serve(func(o *rest.Options) {
 		o.Handler = c.Handler(func(o *rest.HandlerOptions) {
-			o.Leader = func() (rest.Leader, error) { return rest.Leader{Address: leader.Addr().String(), Via: toLeader}, nil }
+			o.Leader = func() (rest.Leader, error) {
+				return rest.Leader{Address: leader.Addr().String(), Via: toLeader, ViaLong: toLeader}, nil
+			}
 		})
 	})
 	follower, err := client.NewHTTP(client.HTTPOptions{Socket: socket})
