@@ -67,11 +67,8 @@ func (a *Agent) saveExitRecord(name string, ids []string) {
 	a.exitRecords.kept[name] = ids
 }
 
-// anonymousName is the cache entry that holds the runner.Anonymous.
-const anonymousName = "anonymous-volumes"
-
 func (a *Agent) loadAnonymous() runner.Anonymous {
-	kept, err := cache.Load[runner.Anonymous](a.opts.Cache, anonymousName)
+	kept, err := cache.Load[runner.Anonymous](a.opts.Cache, runner.AnonymousEntry)
 	if err != nil && !errors.Is(err, cache.ErrNotFound) {
 		a.opts.Logger.Warn("cannot read the names of anonymous volumes; rebuilding the list from the containers",
 			"error", err)
@@ -80,7 +77,7 @@ func (a *Agent) loadAnonymous() runner.Anonymous {
 }
 
 func (a *Agent) saveAnonymous(volumes runner.Anonymous) error {
-	if _, err := cache.Save(a.opts.Cache, anonymousName, volumes); err != nil {
+	if _, err := cache.Save(a.opts.Cache, runner.AnonymousEntry, volumes); err != nil {
 		return err
 	}
 	return a.opts.Cache.Remove(formerAnonymousName)

@@ -520,6 +520,8 @@ type StartRequest struct {
 	Services []string `query:"service"`
 	// Empty starts the app even without the data that it had on removed nodes.
 	Empty bool `query:"empty"`
+	// IgnoreNewer allows that although a backup or another node has a version of the data.
+	IgnoreNewer bool `query:"ignore_newer"`
 }
 
 // StartApp starts a stopped app.
@@ -539,6 +541,8 @@ func (s *Service) startApp(ctx context.Context, p auth.Principal, r StartRequest
 	switch {
 	case r.Empty && len(r.Services) > 0:
 		return d, Invalidf("start %s: only a whole app can start without its data", r.App).WithHint("omit the services")
+	case r.IgnoreNewer && !r.Empty:
+		return d, Invalidf("start %s: --ignore-newer requires --empty", r.App)
 	case s.actsLocally(p) && r.Empty:
 		return d, s.refusal(auth.AppsWrite)
 	case s.actsLocally(p):
@@ -552,7 +556,7 @@ func (s *Service) startApp(ctx context.Context, p auth.Principal, r StartRequest
 	var reassigned bool
 	var notes []string
 	if s.Hooks.StartEmpty != nil { // first, because it may refuse
-		if reassigned, notes, err = s.Hooks.StartEmpty(ctx, p, r.App); err != nil {
+		if reassigned, notes, err = s.Hooks.StartEmpty(ctx, p, r); err != nil {
 			return d, err
 		}
 	}

@@ -81,8 +81,8 @@ type Hooks struct {
 	DeployWarnings func(auth.Principal, workload.App) []string
 	// CheckRollback refuses a rollback to target that would fail, or lose data, once the services have stopped.
 	CheckRollback func(ctx context.Context, target workload.App) error
-	// StartEmpty gives up the volumes that an app had moved or restored to removed nodes. The notes are for the user.
-	StartEmpty func(ctx context.Context, p auth.Principal, app string) (changed bool, notes []string, err error)
+	// StartEmpty gives up the volumes that an app had on removed nodes. The notes are for the user.
+	StartEmpty func(context.Context, auth.Principal, StartRequest) (changed bool, notes []string, err error)
 }
 
 // WarningsFor calls DeployWarnings, if it is set. Call it before deploying app.

@@ -115,7 +115,7 @@ type Service struct {
 	// ImageChoice says who chose the digest in Spec.Image. The masters set it. It is empty if the image has no digest,
 	// and in the revisions of format 5 and older.
 	ImageChoice ImageChoice `json:"image_choice,omitempty"`
-	// Disposable lists the paths in the container whose anonymous volumes hold no data, such as caches.
+	// Disposable lists the paths in the container whose files the service may start without, such as caches.
 	Disposable []string `json:"disposable,omitempty"`
 }
 

@@ -20,6 +20,7 @@
 //   - [backuprecord]: the cluster's backups.
 //   - [streamproto]: streams for logs, exec and features.
 //   - [metrics]: metrics endpoints and usage history.
+//   - [inventory]: the versions of the apps' data.
 //   - [keptproject]: the files that an app was deployed from.
 //
 // Put a new job in a subpackage.

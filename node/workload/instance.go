@@ -61,6 +61,8 @@ type Instance struct {
 	// DataOn names the removed node that held the instance's data. While it is set, missing bind mount directories are
 	// not created.
 	DataOn string `json:"data_on,omitempty"`
+	// Disposable is that of the service.
+	Disposable []string `json:"disposable,omitempty"`
 	// Homes overrides the sources of mounts, by Mount.Source. A change recreates the container. Wait, if set, is why a
 	// Home keeps the instance stopped.
 	Homes map[string]MountHome `json:"homes,omitempty"`
@@ -107,6 +109,7 @@ func (a App) Instance(s Service) Instance {
 	}
 	i.Gate = s.Gate()
 	i.Priority = s.Priority
+	i.Disposable = s.Disposable
 	if w := s.Web; w != nil && (s.Spec.Live.requests(w.Target()) || s.Spec.Ready.requests(w.Target())) {
 		i.Website = Website{w.Host, w.Target()}
 	}

@@ -115,7 +115,7 @@ func removedAway(c *cluster) {
 	volumes := b.Exec("podman", "volume", "ls", "--quiet")
 	b.Unplug()
 	c.piccolo(master, ok("being removed", "barn/pages"), "node rm board3 --yes")
-	c.shows(master, "app show barn", "its volume was on removed node board3")
+	c.shows(master, "app show barn", "its volume barn/pages was on removed node board3")
 	mark := len(b.Console())
 	b.Plug()
 	c.says(b, mark, "was removed by")

@@ -31,12 +31,17 @@ type AnonymousVolume struct {
 	// Seed identifies the files that the image gave it, if any. Written means that it has had other files.
 	Seed    string `json:"seed,omitempty"`
 	Written bool   `json:"written,omitempty"`
+	// Saved means that the user has copied, exported or replaced these files, so no alert points to them.
+	Saved bool `json:"saved,omitempty"`
 	// Unwritten means that it is not Written, and that the Keeper watches it. That ends with the daemon.
 	Unwritten bool `json:"-"`
 }
 
 // Old reports whether the volume is an old copy.
 func (v AnonymousVolume) Old() bool { return !v.Left.IsZero() }
+
+// AnonymousEntry is the entry of a node's cache that holds its Anonymous.
+const AnonymousEntry = "anonymous-volumes"
 
 // Anonymous lists a node's anonymous volumes. Old copies are in the order in which they were left.
 type Anonymous []AnonymousVolume
@@ -59,6 +64,16 @@ func (a Anonymous) Index(name string) int {
 	return slices.IndexFunc(a, func(v AnonymousVolume) bool { return v.Name == name })
 }
 
+// save marks the current volumes that match as Saved. It modifies a.
+func (a Anonymous) save(match func(AnonymousVolume) bool) Anonymous {
+	for n, v := range a {
+		if !v.Old() && match(v) {
+			a[n].Saved = true
+		}
+	}
+	return a
+}
+
 // leave turns the current volumes that match into old copies.
 func (a Anonymous) leave(now time.Time, match func(AnonymousVolume) bool) Anonymous {
 	var stay, left Anonymous
@@ -79,8 +94,9 @@ func (a Anonymous) leave(now time.Time, match func(AnonymousVolume) bool) Anonym
 func (a Anonymous) use(now time.Time, v AnonymousVolume) Anonymous {
 	v.Left = time.Time{}
 	v.Next = false
+	v.Saved = false
 	superseded := func(o AnonymousVolume) bool { return o.Slot == v.Slot && o.Target == v.Target && o.Name != v.Name }
-	a = a.leave(now, superseded)
+	a = a.save(superseded).leave(now, superseded)
 	if at := a.Index(v.Name); at >= 0 {
 		v.Seed = a[at].Seed
 		v.Written = a[at].Written
@@ -326,6 +342,7 @@ func (w *Runner) inherit(ctx context.Context, i workload.Instance, spec *podman.
 	if len(kept)+len(e.enclosed) == 0 {
 		return nil
 	}
+	fresh = e.withUndeclared(fresh)
 	isAnonymous := func(m podman.Mount) bool { return m.Type == podman.MountVolume && m.Source == "" }
 	spec.Mounts = slices.DeleteFunc(spec.Mounts, isAnonymous)
 	for _, m := range fresh {
@@ -339,6 +356,22 @@ func (w *Runner) inherit(ctx context.Context, i workload.Instance, spec *podman.
 		return w.saveAnonymous() // or a restart would replace the service's new files again
 	}
 	return nil
+}
+
+// withUndeclared adds mounts for the slot's written volumes that neither the image nor the spec declares any longer.
+// The service would otherwise lose those files to an update of its image. Disposable ones are given up instead.
+func (e *enclosure) withUndeclared(mounts []podman.Mount) []podman.Mount {
+	for _, target := range slices.Sorted(maps.Keys(e.kept)) {
+		atTarget := func(m podman.Mount) bool { return m.Target == target }
+		switch {
+		case slices.ContainsFunc(mounts, atTarget) || slices.ContainsFunc(e.spec.Mounts, atTarget):
+		case slices.Contains(e.instance.Disposable, target):
+			e.givenUp = append(e.givenUp, target)
+		case e.kept[target].Written:
+			mounts = append(mounts, podman.Mount{Type: podman.MountVolume, Target: target})
+		}
+	}
+	return mounts
 }
 
 // anonymousMounts returns a mount for each anonymous volume that Podman would create for a spec, sorted by target.
@@ -373,7 +406,10 @@ func (e *enclosure) record(a Anonymous, planned map[string]AnonymousVolume) Anon
 		case enclosed:
 			a[at].Next = false
 			a[at].Problem = v.Problem
-			a = a.leave(now, func(o AnonymousVolume) bool { return o.Slot == v.Slot && o.Target == target })
+			atTarget := func(o AnonymousVolume) bool { return o.Slot == v.Slot && o.Target == target }
+			a = a.save(atTarget).leave(now, atTarget)
+		case slices.Contains(e.givenUp, target):
+			a = a.Leave(now, v.Name)
 		default:
 			a = a.use(now, v)
 		}

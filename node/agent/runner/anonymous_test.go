@@ -79,6 +79,29 @@ func TestAnonymousVolumesFollowTheirSlot(t *testing.T) {
 	})
 }
 
+func TestWrittenVolumeOutlastsTheImageThatDeclaredIt(t *testing.T) {
+	run(t, func(r *rig) {
+		r.engine.images["db"] = podman.Image{ID: "i-db", Volumes: []string{"/cache", "/data"}}
+		r.engine.images["db2"] = podman.Image{ID: "i-db2"}
+		apply := func(image, version string, disposable ...string) map[string]string {
+			db := instance("db", env("V", version), func(i *workload.Instance) { i.Spec.Image, i.Disposable = image, disposable })
+			r.applyPlan(db)
+			r.after(time.Minute)
+			return r.engine.named(db.ID).VolumeAt
+		}
+		data := apply("db", "1")["/data"]
+		r.editAnonymous(func(a Anonymous) Anonymous { a[a.Index(data)].Written = true; return a })
+
+		if got, want := apply("db2", "2"), map[string]string{"/data": data}; !maps.Equal(got, want) {
+			t.Fatalf("after the update, it mounts %v, want only the written volume: %v", got, want)
+		}
+		got := apply("db2", "3", "/data")
+		if list := r.Anonymous(); len(got) != 0 || !list[list.Index(data)].Old() {
+			t.Errorf("it mounts %v, and the list is %+v; want the disposable volume to be an old copy", got, list)
+		}
+	})
+}
+
 func TestReportOfAStopIncludesTheLastWrites(t *testing.T) {
 	run(t, func(r *rig) {
 		setUnwritten := func(unwritten bool) {

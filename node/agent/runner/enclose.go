@@ -61,8 +61,8 @@ type enclosure struct {
 	kept map[string]AnonymousVolume
 	// seeds holds new volumes with the image's files, by target.
 	seeds map[string]string
-	// enclosed lists the targets that get no volume.
-	enclosed []string
+	// enclosed lists the targets that get no volume, and givenUp those whose volume is no longer needed.
+	enclosed, givenUp []string
 }
 
 // run encloses what is due among the anonymous mounts. If the slot's own volume cannot be copied, it gets a Problem and

@@ -236,6 +236,8 @@ const (
 	ProjectsDir = "projects"
 	// DisksDir holds the images and history of protected volumes. It is users' data, so Clear leaves it alone.
 	DisksDir = "disks"
+	// FormerDir holds the list of anonymous volumes from a reset until the daemon starts again. Clear leaves it alone.
+	FormerDir = "former"
 	// RestoreFile holds a backup's snapshot from the start of a restore until the daemon starts. If it exists without
 	// node.json, the restore was interrupted.
 	RestoreFile = "restore.db"
@@ -293,7 +295,8 @@ func Foreign(path string) error {
 		return fmt.Errorf("read data directory: %w", err)
 	}
 	for _, e := range entries {
-		if !own(e.Name()) && e.Name() != "lost+found" && e.Name() != DisksDir {
+		outlastsReset := e.Name() == DisksDir || e.Name() == FormerDir
+		if !own(e.Name()) && e.Name() != "lost+found" && !outlastsReset {
 			return fmt.Errorf("data directory %s contains %q, which piccolo did not create: "+
 				"choose an empty directory with --data-dir", path, e.Name())
 		}

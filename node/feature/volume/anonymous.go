@@ -33,6 +33,7 @@ func (s *server) anonymousCopies() (list []VolumeCopy) {
 		}
 		if c.Old {
 			c.Left = cmp.Or(v.Left, v.Node.LostAt())
+			c.Unsaved = s.isUnsaved(v)
 		}
 		list = append(list, c)
 	}
@@ -97,10 +98,6 @@ func (s *server) restoreAnonymous(
 			WithHint("try again in a minute")
 	}
 
-	receiver, err := s.receivingInstance(v)
-	if err != nil {
-		return nil, err
-	}
 	together := slices.DeleteFunc(s.anonymous.All(), func(o anonymous.Volume) bool {
 		return o.Node.ID != v.Node.ID || o.Slot != v.Slot || !o.Left.Equal(v.Left) || s.checkStillAnonymous(o) != nil
 	})
@@ -108,6 +105,17 @@ func (s *server) restoreAnonymous(
 		return nil, err
 	}
 
+	if s.anonymous.Awaited(v.Slot) {
+		var out []Restored
+		for _, o := range together {
+			out = append(out, Restored{Volume: o.Ref(), Node: o.Node.Name, Time: o.Left})
+		}
+		return out, s.anonymous.Resume(ctx, together)
+	}
+	receiver, err := s.receivingInstance(v)
+	if err != nil {
+		return nil, err
+	}
 	pending := &replacement{Node: receiver.Node}
 	for i, o := range together {
 		together[i].Slot = workload.SlotName(receiver.App, receiver.Service, receiver.Slot)
@@ -129,6 +137,11 @@ func (s *server) restoreAnonymous(
 	}
 	if err := j.complete(ctx, pending.Parts); err != nil {
 		return nil, err
+	}
+	for _, o := range together {
+		if o.Node.ID != to.ID {
+			_ = s.anonymous.MarkSaved(ctx, o) // otherwise an alert points to it
+		}
 	}
 	s.places.AwaitReplaced(ctx, receiver)
 	for _, o := range passed {
@@ -305,8 +318,12 @@ func (c *cargo) carry(ctx context.Context, to topology.Node, finish func() error
 				_ = c.anonymous.Remove(ctx, v) // after an error it is listed as an old copy
 			}
 		}
+		return err
 	}
-	return err
+	for _, v := range c.volumes {
+		_ = c.anonymous.MarkSaved(ctx, v) // otherwise an alert points to it
+	}
+	return nil
 }
 
 // addTo adds the volumes to the result of a move.

@@ -17,9 +17,6 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// stalePrefix starts the name of a snapshot with the only copy of a deposed writer's last writes.
-const stalePrefix = "stale-"
-
 // SnapshotRequest names a snapshot of a protected volume.
 type SnapshotRequest struct {
 	Volume string `json:"-" path:"volume"`
@@ -39,8 +36,8 @@ var MakeSnapshot = op.Op[SnapshotRequest, history.VolumeSnapshot]{
 	Repeatable: op.Always[SnapshotRequest],
 	Audit:      func(r SnapshotRequest) (string, string) { return "make snapshot " + r.Name, r.Volume },
 	Check: func(r SnapshotRequest) error {
-		if strings.HasPrefix(r.Name, stalePrefix) {
-			return api.Invalidf("invalid snapshot name: the prefix %q is reserved", stalePrefix)
+		if strings.HasPrefix(r.Name, disk.StalePrefix) {
+			return api.Invalidf("invalid snapshot name: the prefix %q is reserved", disk.StalePrefix)
 		}
 		return checkSnapshotName(r)
 	},
@@ -122,7 +119,7 @@ func (s *server) removeSnapshot(ctx context.Context, p auth.Principal, r Snapsho
 	if err != nil {
 		return err
 	}
-	if strings.HasPrefix(r.Name, stalePrefix) && !isAdmin(p) {
+	if strings.HasPrefix(r.Name, disk.StalePrefix) && !isAdmin(p) {
 		return fmt.Errorf("%w: only an administrator may remove a stale snapshot", auth.ErrDenied)
 	}
 	return s.history.RemoveSnapshot(ctx, d, r.Name)

@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/inventory"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -31,6 +32,10 @@ type VolumeCopy struct {
 	ReadOnly bool `json:"read_only,omitempty"`
 	// Old means that the volume or its service has moved to another node. No service uses this copy again by itself.
 	Old bool `json:"old,omitempty"`
+	// Unsaved means that an old copy may have writes that exist nowhere else.
+	Unsaved bool `json:"unsaved,omitempty"`
+	// Written is the time of the last write, by the node's clock. It comes with Bytes.
+	Written time.Time `json:"written,omitzero"`
 	// Left is when an anonymous volume became an old copy.
 	Left time.Time `json:"left,omitzero"`
 	// Bytes is the size without holes. It is absent unless it was requested and the node measured it in time.
@@ -90,6 +95,8 @@ type VolumeDetail struct {
 	History *history.VolumeHistory `json:"history,omitempty"`
 	// UnavailableSnapshots lists the snapshots that are only on nodes that did not respond.
 	UnavailableSnapshots []history.VolumeSnapshot `json:"unavailable_snapshots,omitempty"`
+	// Choices lists what the services can continue with, best first, while they lack their data.
+	Choices []inventory.Choice `json:"choices,omitempty"`
 }
 
 // Show describes a volume, which is named APP/NAME with an escaped slash. The nodes measure it for up to ten seconds.
@@ -127,6 +134,7 @@ func (s *server) show(ctx context.Context, p auth.Principal, ref string) (Volume
 	if v, err := s.places.Find(ref); err == nil {
 		d.Data = &v.Data
 		d.InUse = len(s.Users(v.Key)) > 0
+		d.Choices = s.choices(ctx, v)
 	} else if len(d.Copies) == 0 {
 		return d, err
 	}
@@ -176,19 +184,26 @@ func (s *server) copies() []VolumeCopy {
 			addUnmounted(k.Key(), k.Path)
 		}
 	}
+	versions := s.places.Inventory()
+	pieces := map[string]inventory.Piece{}
 	for _, v := range volumes {
+		p := versions.Piece(v.Data)
+		pieces[v.Key] = p
 		_, onDisk := s.disks.Of(v.Key)
-		_, moved := s.places.Location(v.Key)
-		hasPlainCopies := moved || !onDisk
+		hasPlainCopies := p.Located || !onDisk
 		if v.Path != "" && hasPlainCopies {
-			list = append(list, s.bindCopies(v)...)
+			list = append(list, s.bindCopies(v, p)...)
 		}
 	}
 
-	// A plain copy is old if its volume has moved to another node or onto a disk.
 	for i, c := range list {
-		l, moved := s.places.Location(c.key)
-		list[i].Old = moved && l.Node != c.Node
+		p, mounted := pieces[c.key]
+		if !mounted {
+			p = versions.Piece(workload.Data{Key: c.key, Volume: c.key})
+		}
+		version, _ := p.On(c.Node) // zero on a node that is being removed
+		list[i].Old = version.Source == inventory.Old
+		list[i].Unsaved = version.Unsaved
 		if s.disks.Supersedes(c.key) {
 			list[i].Old = true
 			list[i].UsedBy = nil
@@ -210,9 +225,12 @@ func (s *server) protectedVolumes() (list []workload.KeptVolume) {
 }
 
 // bindCopies returns the current and the old copies of a bind mount.
-func (s *server) bindCopies(v place.Volume) (list []VolumeCopy) {
-	l, _ := s.places.Location(v.Key)
-	for _, id := range slices.Concat(s.places.Nodes(v.Data), l.Old) {
+func (s *server) bindCopies(v place.Volume, p inventory.Piece) (list []VolumeCopy) {
+	nodes := inventory.Nodes(p.Versions)
+	if !p.Located && len(p.Current()) == 0 { // add the node on which a service waits for the path
+		nodes = append(nodes, s.places.Nodes(v.Data)...)
+	}
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(nodes))) {
 		n, err := s.Cluster.Node(id)
 		if err != nil { // removed
 			continue
@@ -253,6 +271,7 @@ func (s *server) measure(ctx context.Context, list []VolumeCopy, limit time.Dura
 			list[i].Replaced = u.Kept
 			if u.Exists {
 				list[i].Bytes = &u.Bytes
+				list[i].Written = u.Written
 			}
 			return nil
 		})

@@ -233,6 +233,10 @@ func (s *server) checkRemovable(ctx context.Context, r RemoveRequest, c VolumeCo
 	if err != nil {
 		return err
 	}
+	if c.Unsaved && r.allOldCopies() && !n.Lost() {
+		return api.Conflictf("the old copy of volume %s on node %s may have writes that exist nowhere else", r.Volume, n.Name).
+			WithHint("save it with `piccolo volume export %s FILE --node %s`, or delete it with --node %[2]s", r.Volume, n.Name)
+	}
 	facts := removalFacts{
 		nodeLost: n.Lost(),
 		onlyOld:  r.Old,

@@ -47,6 +47,8 @@ func serve(h *feature.Host) *server {
 	s.disks = disk.New(h, s.places)
 	s.disks.Inherited = s.anonymous.Replaced
 	h.Admit(s.checkNamesFree)
+	h.Admit(s.checkKeepsData)
+	h.AlertsAfter(workload.TroublePatience, s.unsavedAlerts)
 	s.adviseOnFullDisks()
 	h.APIHooks.StartEmpty = s.startEmpty
 	h.Cluster.AlsoList(s.protectedVolumes)

@@ -49,29 +49,6 @@ func firstError(app workload.App, checks ...func(workload.App) error) error {
 	return nil
 }
 
-// staysWithVolumes rejects placement rules that exclude the node that holds a service's data.
-func (m *Manager) staysWithVolumes(app workload.App) error {
-	before, err := m.currentRevision(app.Name)
-	changed := func(s workload.Service) bool {
-		old := before.Service(s.Name)
-		return old != nil && (old.Spec.Platform != s.Spec.Platform || !sameJSON(old.Placement, s.Placement))
-	}
-	// An error means a new app, or an unreadable revision that this one replaces.
-	if err != nil || !slices.ContainsFunc(app.Services, changed) {
-		return nil
-	}
-	s, _, err := m.changeApp(app, nil)
-	if err != nil {
-		return err
-	}
-	x := s.Stranded(app.Name, before)
-	if x == nil {
-		return nil
-	}
-	return records.Refusef("allow "+x.Node.Name+" again, or move the data first with `piccolo volume move`", "%w",
-		topology.Invalidf("%s cannot move: its volume %s is on %s, which %s", x.Service, x.Volume, x.Node.Name, x.Why))
-}
-
 // siteKnown rejects an app that requires a site without nodes.
 func (m *Manager) siteKnown(app workload.App) error {
 	sites := topology.Sites(m.opts.Nodes.Values())

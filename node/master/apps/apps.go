@@ -163,7 +163,7 @@ func (m *Manager) tryPutApp(
 	if record.Value.Stopped && !start {
 		check = m.plannable
 	}
-	if err := firstError(app, check, m.staysWithVolumes, m.keepsAnonymousData); err != nil {
+	if err := check(app); err != nil {
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
 	old := m.Revisions(app.Name)
@@ -409,7 +409,7 @@ func (m *Manager) describe(record workload.AppRecord, instances []workload.Insta
 // TryApp previews a deploy of app as if all changes could be made at once. changes lists the files that will have new
 // content, such as "config NAME". It returns the resulting schedule and the secrets and configs that the cluster lacks.
 func (m *Manager) TryApp(app workload.App, changes []string) (placement.Schedule, []string, error) {
-	if err := firstError(app, m.allowed, m.staysWithVolumes, m.keepsAnonymousData); err != nil {
+	if err := m.allowed(app); err != nil {
 		return placement.Schedule{}, nil, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
 	if _, _, untrusted := m.resolveImages(app); untrusted != nil {

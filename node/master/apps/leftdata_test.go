@@ -41,7 +41,7 @@ func TestServiceWaitsForTheVolumeOfARemovedNode(t *testing.T) {
 	if _, err := c.opts.Store.Commit(t.Context(), ops...); err != nil {
 		t.Fatal(err)
 	}
-	runtest.Eventually(t, "it waits for its volume", is(": its volume was on removed node shed"))
+	runtest.Eventually(t, "it waits for its volume", is(": its volume shop/data was on removed node shed"))
 	if missed, err := c.StartWithout(t.Context(), "shop", Change{}); err != nil || !missed {
 		t.Errorf("StartWithout = %v, %v; want true, nil", missed, err)
 	}

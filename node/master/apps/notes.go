@@ -60,7 +60,7 @@ func (m *Manager) dataNotes(app workload.App) (notes []string) {
 	if s, _, err := m.changeApp(app, nil); err == nil { // the deploy itself reports the error
 		for _, x := range s.Apart(app.Name) {
 			notes = append(notes, fmt.Sprintf("service %s does not get the files that %s has in %s: that node %s",
-				x.Service, x.Node.Name, x.Volume, x.Why))
+				x.Service, x.Node.Name, x.Path, x.Why))
 		}
 	}
 	return notes

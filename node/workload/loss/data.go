@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/inventory"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -31,10 +32,7 @@ func (d located) floating() bool {
 	if d.target != "" {
 		return !d.app.Service(d.Services[0]).KeepsAnonymous(d.target)
 	}
-	if d.Path == "" {
-		return d.app.Volumes[d.Name].Floating
-	}
-	return !slices.ContainsFunc(d.Services, func(name string) bool { return !d.app.Service(name).Placement.Floating })
+	return inventory.KindOf(d.app, d.Data) == inventory.Floating
 }
 
 // Unprotected returns the data of an app, as APP/NAME, that is on the nodes and has neither copies nor backups.
@@ -51,22 +49,16 @@ func Unprotected(app workload.App) (refs []string) {
 
 // locateData returns the data that is on the nodes, by app.
 func (c *Cluster) locateData() map[string][]located {
-	mounted := c.mounts()
+	versions := c.Inventory()
 	all := map[string][]located{}
 	for n := range c.Targets {
 		app := c.Targets[n].Standing()
 		for _, data := range app.Data() {
-			d := located{Data: data, app: app, disk: c.diskOf(data.Key)}
-			switch home := c.Homes[d.Key].Node; {
-			case d.Remote:
+			if data.Remote {
 				continue
-			case home != "":
-				d.nodes = []string{home}
-			case len(mounted[d.Key]) > 0:
-				d.nodes = slices.Clone(mounted[d.Key])
-			default:
-				d.nodes = c.keepers(data)
 			}
+			piece := versions.Piece(app, data)
+			d := located{Data: data, app: app, disk: c.diskOf(data.Key), nodes: inventory.Nodes(piece.Current())}
 			if path := cmp.Or(d.Path, app.Volumes[d.Source()].Bound()); path != "" && d.disk == nil {
 				d.nodes = slices.DeleteFunc(d.nodes, func(id string) bool {
 					return c.board(id).Shares.Locate(path) != ""
@@ -89,31 +81,6 @@ func (c *Cluster) locateData() map[string][]located {
 		}
 	}
 	return all
-}
-
-// mounts returns the IDs of the nodes whose plans mount each piece of data, by its key.
-func (c *Cluster) mounts() map[string][]string {
-	nodes := map[string][]string{}
-	for _, b := range c.Boards {
-		for _, i := range b.Assigned {
-			for _, m := range i.Spec.Mounts {
-				key := m.DataKey(i.App, i.Volumes)
-				nodes[key] = append(nodes[key], b.Node.ID)
-			}
-		}
-	}
-	return nodes
-}
-
-// keepers returns the IDs of the nodes that have data that no instance mounts.
-func (c *Cluster) keepers(d workload.Data) (nodes []string) {
-	for _, b := range c.Boards {
-		hasPath := slices.ContainsFunc(b.Paths, func(k workload.KeptPath) bool { return k.Key() == d.Key })
-		if hasPath || slices.Contains(b.Volumes, d.Key) {
-			nodes = append(nodes, b.Node.ID)
-		}
-	}
-	return nodes
 }
 
 // dataFates returns the fates of the data on the lost nodes, sorted by name. services holds those of the services.

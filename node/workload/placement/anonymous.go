@@ -1,7 +1,6 @@
 package placement
 
 import (
-	"fmt"
 	"slices"
 
 	"piccolo.io/piccolo/node/workload"
@@ -92,20 +91,4 @@ func (it *item) whyAnonymous() string {
 		return ""
 	}
 	return "its anonymous volume at " + it.anonymousData()[0] + " is on " + it.board.Node.Name
-}
-
-// missingAnonymous returns a reason if an empty slot had data in an anonymous volume on a removed node.
-func (p *planner) missingAnonymous(sl *slot) string {
-	if len(sl.items) > 0 {
-		return ""
-	}
-	for _, d := range p.Left {
-		targets := d.Anonymous[sl.key()]
-		at := slices.IndexFunc(targets, sl.service.def.KeepsAnonymous)
-		if at >= 0 && slices.Contains(d.Slots, sl.key()) {
-			return fmt.Sprintf("its anonymous volume at %s was on removed node %s: %s",
-				targets[at], d.Name, workload.StartEmptyHint(sl.service.app.Record.Name))
-		}
-	}
-	return ""
 }

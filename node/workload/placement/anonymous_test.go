@@ -48,10 +48,6 @@ func TestAnonymousDataKeepsItsServiceOnItsNode(t *testing.T) {
 	s.back("n-1", true)
 	s.turns(20)
 	same(t, "after the return", s.on("shop", "db"), "1@board1")
-
-	before := s.revisions["shop"][1]
-	s.deploy(app("shop", service("db", "volume-2", 1, constraint("node.hostname", "board2"))))
-	same(t, "a new constraint is refused", s.situation().Stranded("shop", before) != nil, true)
 }
 
 func TestAnonymousVolumeWithoutDataHoldsNothing(t *testing.T) {

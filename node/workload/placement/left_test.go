@@ -21,8 +21,8 @@ func TestServiceWaitsForTheVolumeOfARemovedNode(t *testing.T) {
 	s.boards["n-2"].Volumes = []string{"piccolo-shop-db"}
 	out := s.turn()
 	s.turns(3)
-	if len(out.Pending) != 1 || !strings.HasPrefix(out.Pending[0].Reason, "its volume was on removed node board3") ||
-		!strings.HasSuffix(out.Pending[0].Reason, "--empty`, which would use a different volume named piccolo-shop-db on board2") || s.on("shop", "db") != "" {
+	if len(out.Pending) != 1 || !strings.HasPrefix(out.Pending[0].Reason, "its volume shop/db was on removed node board3") ||
+		!strings.Contains(out.Pending[0].Reason, "`piccolo volume move shop/db board2 --no-copy`") || s.on("shop", "db") != "" {
 		t.Errorf("it is on %q, pending are %+v", s.on("shop", "db"), out.Pending)
 	}
 	if len(s.serving("shop", "web")) != 1 {
@@ -53,5 +53,25 @@ func TestPlanNamesTheRemovedNodeThatHadTheFiles(t *testing.T) {
 	}
 	if instances != 3 {
 		t.Errorf("%d instances are planned, want 3", instances)
+	}
+}
+
+// After two replicas, nothing says which of their volumes a single instance should get.
+func TestServiceWaitsIfSeveralNodesHaveItsData(t *testing.T) {
+	t.Parallel()
+	for name, mount := range map[string]func(*workload.Service){"volume": data("db"), "host path": binds("/srv/db")} {
+		s := three()
+		for _, id := range []string{"n-1", "n-2"} {
+			s.boards[id].Volumes = []string{"piccolo-shop-db"}
+			s.boards[id].Paths = []workload.KeptPath{{App: "shop", Service: "db", Slot: "1", Path: "/srv/db"}}
+		}
+		s.deploy(app("shop", service("db", "v1", 1, mount)))
+		s.turns(3)
+		same(t, name+" runs on", s.on("shop", "db"), "")
+		same(t, name+" says why", strings.Contains(s.last.Pending[0].Reason, "separate files on board1, board2"), true)
+
+		s.deploy(app("shop", service("db", "v1", 1, mount, pinned("board2"))))
+		s.turns(5)
+		same(t, name+" with a pin", s.on("shop", "db"), "1@board2")
 	}
 }

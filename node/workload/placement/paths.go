@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // pathUse is a slot's use of a host path on a node.
@@ -80,9 +81,12 @@ func (it *item) unused(path string) bool {
 }
 
 // tiedPath returns a host path that keeps the instance on its node, or "". A pin takes precedence over paths.
+//
+// A single instance may leave its files only if their node fails. During planned work they are not lost, so it stays.
 func (p *planner) tiedPath(it *item) string {
 	s := it.slot.service
-	if roams(&s.def) || s.def.Placement.Node != "" {
+	plannedWork := it.board.Node.Status == topology.StatusMaintenance && s.single()
+	if roams(&s.def) && !plannedWork || s.def.Placement.Node != "" {
 		return ""
 	}
 	for _, m := range p.hostMounts(s, it.Spec, it.Volumes) {
@@ -180,8 +184,8 @@ func (p *planner) mounting(path string) []*board {
 	})
 }
 
-// pathHomes adds the locations of the requested instance's host paths to those of its volumes. Only a pin separates a
-// slot from its own files. Constraints and Homes also separate it from the files of other services.
+// pathHomes adds the locations of the requested instance's host paths to those of its volumes. A pin overrides them,
+// so a deploy checks a new one first. Constraints and Homes separate a slot only from the files of other services.
 func (p *planner) pathHomes(q request, homes []home) []home {
 	s := q.slot.service
 	mounts := p.hostMounts(s, q.def.Spec, q.volumes)
@@ -296,9 +300,9 @@ func (p *planner) keepPaths() {
 				if it.status.Container == "" && !slices.Contains(b.Paths, k) {
 					continue
 				}
-				settled[anyService(k)] = done
-				tiedToNode := !roams(&s.def) && it.Homes[path].Dir == "" && b.Shares.Locate(path) == ""
-				if tiedToNode && (done || !recorded[k]) {
+				settled[anyService(k)] = done && !s.def.Placement.Floating // it leaves files on each of its nodes
+				isLocal := it.Homes[path].Dir == "" && b.Shares.Locate(path) == ""
+				if isLocal && s.def.Mode != workload.ModeGlobal && (done || !recorded[k]) {
 					used[b] = append(used[b], k)
 				}
 			}
@@ -324,8 +328,16 @@ func (p *planner) keepPaths() {
 	}
 }
 
+// Separation describes a service whose placement rules exclude the node on which another one writes to its host path.
+type Separation struct {
+	Service, Path string
+	Node          topology.Node
+	// Why is a phrase that follows the node's name, such as "does not meet node.hostname==board2".
+	Why string
+}
+
 // Apart returns the services of an app whose placement rules exclude every node that has the files of a host path.
-func (s Situation) Apart(name string) (out []Stranded) {
+func (s Situation) Apart(name string) (out []Separation) {
 	p := newPlanner(s)
 	a := p.byName[name]
 	p.begin(a)
@@ -341,9 +353,9 @@ func (s Situation) Apart(name string) (out []Stranded) {
 			reach := p.reaching(on, m.path)
 			allowed := func(b *board) bool { return reach[b] && forbids(&sv.def, &b.Node) == "" }
 			if len(on) > 0 && m.home == "" && !slices.ContainsFunc(p.boards, allowed) {
-				out = append(out, Stranded{
+				out = append(out, Separation{
 					Service: sv.name,
-					Volume:  m.path,
+					Path:    m.path,
 					Node:    on[0].Node,
 					Why:     forbids(&sv.def, &on[0].Node),
 				})

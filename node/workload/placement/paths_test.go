@@ -58,7 +58,7 @@ func TestWhatKeepsAServiceOnItsNode(t *testing.T) {
 				s.lose("n-1")
 			}
 			s.turns(100)
-			same(t, fmt.Sprint(c, drain), strings.TrimSuffix(s.on("shop", "db"), "!") == "1@board1", c.stays)
+			same(t, fmt.Sprint(c, drain), strings.TrimSuffix(s.on("shop", "db"), "!") == "1@board1", c.stays || c.floating && drain)
 		}
 	}
 }
@@ -98,16 +98,13 @@ func TestReplicasHaveTheirOwnFiles(t *testing.T) {
 	same(t, "after scaling down and up", scale(3), before)
 }
 
-func TestOnlyAPinLeavesFiles(t *testing.T) {
+func TestRollbackOfAPinReturnsToTheFiles(t *testing.T) {
 	s := three()
 	db := func(image string, change ...func(*workload.Service)) workload.App {
 		return app("shop", service("db", image, 1, append(change, binds("/srv/db"))...))
 	}
 	s.deployOn("n-1", db("v1"))
-	s.deploy(db("v1", constraint("node.hostname", "board2")))
-	same(t, "a constraint is refused", s.situation().Stranded("shop", db("v1")) != nil, true)
 	s.deploy(db("bad-crash", pinned("board2")))
-	same(t, "a pin is refused", s.situation().Stranded("shop", db("v1")) != nil, false)
 	same(t, "warnings", len(s.situation().Apart("shop")), 1)
 	s.turns(100)
 	same(t, "after the rollback", s.on("shop", "db"), "1@board1")

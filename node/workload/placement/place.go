@@ -43,7 +43,7 @@ func (p *planner) find(q request) (*board, workload.Text) {
 	if why := p.splitData(q, homes); why != "" {
 		return nil, workload.ReasonCannotMove.Say(why)
 	}
-	if why := cmp.Or(p.awaitsData(q), p.missingData(q, homes), p.missingAnonymous(q.slot)); why != "" {
+	if why := cmp.Or(p.awaitsData(q), p.awaitsChoice(q, homes)); why != "" {
 		return nil, workload.Say(why)
 	}
 	// Ranking is cheap and checking is not, and the first choice usually passes.
@@ -316,10 +316,8 @@ type home struct {
 	name, path string
 	boards     map[*board]bool
 	external   bool
-	// left names the removed node that held the volume, if any. copies names the nodes that have a different volume
-	// with the same name.
-	left   string
-	copies []string
+	// wait, if set, is why the user must choose a version of the volume first.
+	wait string
 }
 
 func (h home) refuses(b *board) string {
@@ -373,17 +371,7 @@ func (p *planner) homes(q request) []home {
 			}
 		}
 		if len(h.boards) == 0 {
-			left := p.leftVolumes[h.name]
-			h.left = left.node
-			for b := range p.volumes[h.name] {
-				switch {
-				case !volume.External && s.count[b.index] > 0:
-				case left.others[b.Node.ID]:
-					h.copies = append(h.copies, b.Node.Name)
-				default:
-					h.boards[b] = true
-				}
-			}
+			p.findVolume(q, v, &h)
 		}
 		out = append(out, h)
 	}
@@ -462,54 +450,4 @@ func (it *item) stopConfirmed() bool {
 		}
 	}
 	return true
-}
-
-// leftVolume is a volume that was on a removed node.
-type leftVolume struct {
-	node string
-	// others holds the IDs of nodes that have a different volume with the same name.
-	others map[string]bool
-}
-
-// findLeft indexes the volumes and slots that were on removed nodes.
-func (p *planner) findLeft() {
-	p.leftVolumes = map[string]leftVolume{}
-	p.leftSlots = map[string]string{}
-	for _, d := range p.Left {
-		for name, v := range d.Volumes {
-			l, ok := p.leftVolumes[name]
-			if !ok {
-				l = leftVolume{node: d.Name, others: map[string]bool{}}
-			}
-			l.others[d.Node] = true // the removed node may still be listed
-			for _, id := range v.Others {
-				l.others[id] = true
-			}
-			p.leftVolumes[name] = l
-		}
-		for _, slot := range d.Slots {
-			p.leftSlots[slot] = d.Name
-		}
-	}
-}
-
-// missingData returns a reason if a volume that the instance needs exists only on a removed node.
-func (p *planner) missingData(q request, homes []home) string {
-	for _, h := range homes {
-		if len(h.boards) > 0 || h.left == "" {
-			continue
-		}
-		keep := "rejoin that node"
-		if restore := p.Homes[h.name].Restore; restore != "" {
-			keep += ", " + restore
-		}
-		why := fmt.Sprintf("its volume was on removed node %s: %s, or %s",
-			h.left, keep, workload.StartEmptyHint(q.slot.service.app.Record.Name))
-		if len(h.copies) > 0 {
-			slices.Sort(h.copies)
-			why += fmt.Sprintf(", which would use a different volume named %s on %s", h.name, andList(h.copies))
-		}
-		return why
-	}
-	return ""
 }

@@ -85,32 +85,3 @@ func TestDrainPreviewListsWhatMovesStopsAndStays(t *testing.T) {
 	s.boards["n-3"].Node.Status = topology.StatusMaintenance
 	same(t, "with a copy in Maintenance", steps(), "db stops its volume db is on board1")
 }
-
-func TestStrandedListsDataLeftBehind(t *testing.T) {
-	db := func(board string, more ...func(*workload.Service)) workload.App {
-		return app("iot", service("db", "v1", 1, append(more, constraint("node.hostname", board))...))
-	}
-	floating := db("board2", data("pgdata"))
-	floating.Volumes["pgdata"] = workload.Volume{Floating: true}
-	first := db("board1", data("pgdata"))
-	for name, c := range map[string]struct {
-		before, after workload.App
-		stranded      bool
-	}{
-		"another board":          {first, db("board2", data("pgdata")), true},
-		"the same board":         {first, first, false},
-		"without the volume":     {first, db("board2"), false},
-		"with another volume":    {first, db("board2", data("new")), false},
-		"the volume floats":      {first, floating, false},
-		"it was accepted before": {db("board2", data("pgdata")), db("board2", data("pgdata")), false},
-	} {
-		s := three()
-		s.deploy(first)
-		s.turns(20)
-		s.deploy(c.after)
-		got := s.situation().Stranded("iot", c.before)
-		if (got != nil) != c.stranded || got != nil && (got.Volume != "pgdata" || got.Node.Name != "board1") {
-			t.Errorf("%s: Stranded() = %+v; want pgdata on board1: %t", name, got, c.stranded)
-		}
-	}
-}

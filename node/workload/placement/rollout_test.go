@@ -286,6 +286,9 @@ func TestHostPathWriterStopsBeforeItMoves(t *testing.T) {
 
 func TestDrainStopsAWriterBeforeItMoves(t *testing.T) {
 	s := newSim(board(1, 2048), board(2, 2048))
+	for _, b := range s.boards {
+		b.Shares = workload.Shares{"/mnt/nas": "nas:/all"}
+	}
 	s.deploy(app("web", service("db", "v1", 1, binds("/mnt/nas"), floating)))
 	s.turns(6)
 	same(t, "db", s.on("web", "db"), "1@board2")

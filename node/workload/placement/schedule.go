@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/inventory"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -59,10 +60,8 @@ type planner struct {
 	volumes map[string]map[*board]bool
 	// paths lists where host paths are and were used.
 	paths []pathUse
-	// leftVolumes holds the volumes of removed nodes, by Podman's name. leftSlots names the removed node that held a
-	// slot's files.
-	leftVolumes map[string]leftVolume
-	leftSlots   map[string]string
+	// inventory is nil until versions needs it.
+	inventory *inventory.Cluster
 	// protected holds the keys of the data that should have copies.
 	protected map[string]bool
 	// handingOver lists the instances that may still write to data that their service has given up.
@@ -194,7 +193,6 @@ func newPlanner(s Situation) *planner {
 	for _, t := range targets {
 		p.newApp(*t)
 	}
-	p.findLeft()
 	p.findProtected()
 	p.group()
 	return p
@@ -231,7 +229,9 @@ func (p *planner) group() {
 		for _, k := range b.Paths {
 			home := p.Homes[k.Key()].Node
 			movedAway := home != "" && home != b.Node.ID
-			if b.Node.Status != topology.StatusTerminating && !movedAway {
+			a := p.byName[k.App]
+			expendable := a != nil && roams(a.Wanted.Service(k.Service))
+			if b.Node.Status != topology.StatusTerminating && !movedAway && !expendable {
 				p.paths = append(p.paths, pathUse{KeptPath: k, board: b, writes: true, past: true})
 			}
 		}
@@ -350,7 +350,7 @@ func (p *planner) result() Schedule {
 			i.Hold = cmp.Or(i.Hold, p.holdForHandover(it))
 			i.Awaits = it.awaits()
 			i.Missing = it.missing()
-			i.DataOn = p.leftSlots[it.slot.key()]
+			i.DataOn = p.removedNodeOf(it.slot)
 			p.reportStop(it, i.Stopped)
 			list = append(list, i)
 			p.recordTimers(it)

@@ -162,6 +162,7 @@ func (a *Commands) AppChangeCommands() []kit.Command {
 		Flags: []ucli.Flag{
 			detachFlag(),
 			&ucli.BoolFlag{Name: "empty", Usage: "start without the data that was on a removed node"},
+			&ucli.BoolFlag{Name: "ignore-newer", Usage: "with --empty, also if a backup or another node has that data"},
 		},
 		Run: a.appChange(a.startApp, a.alreadyStarted),
 	}, {
@@ -383,7 +384,8 @@ func (a *Commands) startApp(c *ucli.Context, conn *client.HTTP, arg []string) (a
 	if err != nil {
 		return api.Deployment{}, err
 	}
-	return api.StartApp.Call(c.Context, conn, api.StartRequest{App: app, Services: services, Empty: c.Bool("empty")})
+	r := api.StartRequest{App: app, Services: services, Empty: c.Bool("empty"), IgnoreNewer: c.Bool("ignore-newer")}
+	return api.StartApp.Call(c.Context, conn, r)
 }
 
 func (a *Commands) restartApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {

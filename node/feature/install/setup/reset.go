@@ -9,6 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/feature/volume/anonymous"
 	"piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/network"
 )
@@ -50,12 +51,15 @@ func Reset(ctx context.Context, o config.Options) (err error) {
 	return nil
 }
 
-// Clear removes the node's data and the cluster network from this machine. It unmounts protected volumes and keeps
-// their images.
+// Clear removes the node's data and the cluster network from this machine. It unmounts protected volumes, and keeps
+// their images and the list of anonymous volumes.
 func Clear(ctx context.Context, o config.Options, dir *datadir.Dir) error {
 	err := server.Stop(ctx, dir.Path())
 	if len(o.Tunnel) > 0 {
 		err = errors.Join(err, network.Remove(ctx))
+	}
+	if keepErr := anonymous.KeepList(dir.Path()); keepErr != nil {
+		return errors.Join(err, keepErr)
 	}
 	return errors.Join(err, dir.Clear())
 }

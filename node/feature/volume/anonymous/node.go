@@ -32,9 +32,10 @@ const (
 	maxReported = 200
 )
 
-// request asks a node to delete a volume, to make it an old copy, to expect one, or to pass volumes to the next
-// containers of their slots.
+// request asks a node to delete a volume, to make it an old copy, to mark it as saved, to expect one, or to pass
+// volumes to the next containers of their slots.
 type request struct {
+	Saved  string                  `json:"saved,omitempty"`
 	Leave  string                  `json:"leave,omitempty"`
 	Remove string                  `json:"remove,omitempty"`
 	Expect *runner.AnonymousVolume `json:"expect,omitempty"`
@@ -67,6 +68,7 @@ func ServeNode(n *feature.Node) {
 		k.protected.Store(&protected)
 	})
 	n.Handle(name, k.handle)
+	k.addFormer()
 	k.report(n.Runner.Anonymous())
 	n.Go(k.run)
 	n.Go(k.watchWrites)
@@ -124,6 +126,14 @@ func (k *keeper) handle(ctx context.Context, body json.RawMessage, s io.ReadWrit
 	if r.Leave != "" {
 		leave := func(list runner.Anonymous) runner.Anonymous { return list.Leave(time.Now(), r.Leave) }
 		return k.Runner.ChangeAnonymous(leave)
+	}
+	if r.Saved != "" {
+		return k.Runner.ChangeAnonymous(func(list runner.Anonymous) runner.Anonymous {
+			if at := list.Index(r.Saved); at >= 0 {
+				list[at].Saved = true
+			}
+			return list
+		})
 	}
 	if r.Remove != "" {
 		if k.Runner.Anonymous().Index(r.Remove) < 0 {

@@ -47,6 +47,8 @@ func New(h *feature.Host, places *place.Service) *Service {
 	s := &Service{h: h, places: places}
 	s.attempts.Store(&map[string]attempt{})
 	h.Reconcile(s.adopt, master.ReportsChanged|master.AppsChanged|master.NodesChanged|master.PlansChanged)
+	h.Reconcile(s.resumeReturned, master.ReportsChanged|master.NodesChanged)
+	h.Homes(s.homes)
 	h.PlanWith(name, s.plan)
 	h.AlertsAfter(workload.TroublePatience, s.alerts)
 	h.APIHooks.OldCopies = func() (refs []string) {
@@ -242,6 +244,11 @@ func unprotected(id string, i workload.InstanceStatus, target, protected, why, h
 // Remove deletes a volume. The node refuses while a container has it.
 func (s *Service) Remove(ctx context.Context, v Volume) error {
 	return s.call(ctx, v.Node.ID, request{Remove: v.Name})
+}
+
+// MarkSaved records that the files of a volume also exist elsewhere.
+func (s *Service) MarkSaved(ctx context.Context, v Volume) error {
+	return s.call(ctx, v.Node.ID, request{Saved: v.Name})
 }
 
 // Pass gives the files of volumes to the next containers of their slots on a node, and returns the volumes there. Those

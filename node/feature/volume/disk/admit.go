@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/inventory"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -311,26 +312,13 @@ func (s *Service) anonymousVolumeNode(g group) string {
 // plainDataNode returns the ID of the node that may have plain data, or "" if none does. It fails if the data was on a
 // removed node, because the protected volume would silently start empty.
 func (s *Service) plainDataNode(app workload.App, d workload.Data) (string, error) {
-	l, located := s.places.Location(d.Key)
-	isItsNode := func(n topology.Node) bool { return n.ID == l.Node }
-	if located && !slices.ContainsFunc(s.h.Cluster.Nodes(), isItsNode) {
-		return "", api.Conflictf("volume %s/%s was on a removed node", d.App, d.Name).
-			WithHint("restore it before you add copies, or give it up with `piccolo app start %s --empty`; "+
-				"if the app was removed, run `piccolo volume rm %[1]s/%s` instead", d.App, d.Name)
-	}
-	if !located {
-		for _, removed := range s.h.MissingData() {
-			_, had := removed.Volumes[d.Volume]
-			hadFirstSlot := func(name string) bool {
-				return slices.Contains(removed.Slots, workload.SlotName(d.App, name, "1"))
-			}
-			hadPath := d.Path != "" && slices.ContainsFunc(d.Services, hadFirstSlot)
-			if had || hadPath {
-				return "", api.Conflictf("volume %s/%s was on node %s, which has been removed",
-					d.App, d.Name, removed.Name).
-					WithHint("bring the node back or restore the volume before you add copies")
-			}
-		}
+	piece := s.places.Inventory().Piece(d)
+	piece.Kind = inventory.Single // as it will be with copies
+	if inventory.Choose(piece).Action == inventory.AskRemoved {
+		return "", api.Conflictf("volume %s was on a removed node", piece.Ref()).
+			WithHint("bring the node back or restore the volume before you add copies, "+
+				"or give it up with `piccolo app start %s --empty`; "+
+				"if the app was removed, run `piccolo volume rm %s` instead", d.App, piece.Ref())
 	}
 
 	if len(s.places.Nodes(d)) > 0 {

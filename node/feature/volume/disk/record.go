@@ -23,6 +23,8 @@ type Contents struct {
 	// Volumes is empty while the disk is being deleted.
 	Volumes  []Volume `json:"volumes,omitempty"`
 	Settings Settings `json:"settings"`
+	// Deposed lists the IDs of former writers whose last writes the disk may lack, until the user has saved those.
+	Deposed []string `json:"deposed,omitempty"`
 }
 
 // Settings is what an app asks of a disk, apart from max_loss. It outlasts the app.

@@ -283,6 +283,7 @@ func (s *Service) update(
 		if err = s.h.Fresh(ctx); err == nil { // next also reads nodes and reports
 			after, err = next(before)
 		}
+		after.noteDeposed(before)
 		*r = after
 		return err
 	}, opts...)

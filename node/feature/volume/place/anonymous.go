@@ -52,6 +52,12 @@ func (s *Service) hasArrived(l Location) bool {
 	if !s.isMember(l.Node) {
 		return true
 	}
+	awaited := slices.ContainsFunc(s.h.MissingData(), func(left workload.LeftData) bool {
+		return slices.ContainsFunc(left.Slots, func(slot string) bool { return workload.IsSlotOf(slot, app, service) })
+	})
+	if awaited { // without the Location, it would wait for the removed node again
+		return false
+	}
 	for _, n := range s.h.Cluster.Nodes() {
 		for _, i := range s.h.PlanOf(n.ID).Instances {
 			if i.App != app || i.Service != service {

@@ -176,9 +176,18 @@ func (h *Hold) Context() context.Context { return h.ctx }
 // Set is like Service.Set, but fails if the hold has ended.
 func (h *Hold) Set(node string, data ...workload.Data) error { return h.Pin(node, "", data...) }
 
+// SetCopied is like Set for a node that has received all files. The nodes that had them keep saved copies.
+func (h *Hold) SetCopied(node string, data ...workload.Data) error {
+	return h.set(choice{node: node, copied: true}, data)
+}
+
 // Pin is like Set, and also records that the node next is about to get a copy, which the services must not use yet.
 func (h *Hold) Pin(node, next string, data ...workload.Data) error {
-	return h.s.set(h.ctx, []records.Write{h.s.holds.Check(h.id, store.AnyRevision)}, node, next, data)
+	return h.set(choice{node: node, next: next}, data)
+}
+
+func (h *Hold) set(c choice, data []workload.Data) error {
+	return h.s.set(h.ctx, []records.Write{h.s.holds.Check(h.id, store.AnyRevision)}, c, data)
 }
 
 // Release lets the services start again. It may be called more than once.

@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/inventory"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -23,6 +24,8 @@ import (
 const (
 	// maxLocations and maxHolds limit the records.
 	maxLocations, maxHolds = 1000, 32
+	// maxBoards limits Location.Boards.
+	maxBoards = 16
 )
 
 // Volume is a named volume or writable bind mount of an app.
@@ -47,6 +50,11 @@ type Location struct {
 	// Node is the ID of the node. Old lists the nodes that may have an older or incomplete copy.
 	Node string   `json:"node"`
 	Old  []string `json:"old,omitempty"`
+	// Unsaved lists those of them whose files were not copied to Node, and may have writes that it lacks.
+	Unsaved []string `json:"unsaved,omitempty"`
+	// Boards lists the names of the nodes that have had files of a bind mount. A board that joins again has a new ID,
+	// and does not report host paths.
+	Boards []string `json:"boards,omitempty"`
 	// Recalled is the store revision at which the location was first recorded, if the masters lost it
 	// and a node knew it.
 	Recalled int64 `json:"recalled,omitempty"`
@@ -54,8 +62,8 @@ type Location struct {
 
 // Service finds, locates and holds volumes. It works on every master.
 type Service struct {
-	// RestoreHint explains how to restore data from its backup, or returns "" if it has none. Package volumebackup sets it.
-	RestoreHint func(workload.Data) string
+	// Backup returns the newest backup of some data, if it has any. Package volumebackup sets it.
+	Backup func(workload.Data) (inventory.Version, bool)
 	// Writer returns the ID of the writer of the protected data with a Data.Key, or "". Package disk sets it.
 	Writer func(key string) string
 
@@ -63,6 +71,8 @@ type Service struct {
 	locations *records.Set[Location]
 	holds     *records.Set[holdRecord]
 	downloads downloads
+	// asked holds the searches of findReturned that have been answered.
+	asked map[search]bool
 }
 
 // ServeNode adds the part that runs on every node.
@@ -74,8 +84,8 @@ func ServeNode(n *feature.Node) {
 // New adds the records and their effect on placement to a node.
 func New(h *feature.Host) *Service {
 	s := &Service{
-		RestoreHint: func(workload.Data) string { return "" },
-		Writer:      func(string) string { return "" },
+		Backup: func(workload.Data) (inventory.Version, bool) { return inventory.Version{}, false },
+		Writer: func(string) string { return "" },
 
 		h: h, downloads: downloads{all: map[string]*download{}},
 		locations: feature.Open[Location](h, records.Kind{
@@ -100,7 +110,7 @@ func New(h *feature.Host) *Service {
 	h.Plan(notesName, s.plan)
 	h.Reconcile(s.recoverLocations, master.ReportsChanged|master.NodesChanged|master.EpochChanged, s.locations)
 	h.Reconcile(s.forgetArrived, master.ReportsChanged|master.PlansChanged|master.NodesChanged, s.locations, s.holds)
-	h.Admit(s.admit)
+	h.Reconcile(s.findReturned, master.NodesChanged)
 	return s
 }
 
@@ -110,45 +120,6 @@ func (s *Service) Watch(changed func()) {
 	s.holds.Watch(changed)
 }
 
-// admit refuses a new pin that a Location would override, and more instances, which it would put on the same files.
-func (s *Service) admit(app workload.App) error {
-	before, _ := s.h.Cluster.App(app.Name) // zero for a new app
-	for _, d := range app.Data() {
-		l, located := s.Location(d.Key)
-		if !located {
-			continue
-		}
-		for _, name := range d.Services {
-			scalesOut := becomesReplicated(before.Services, *app.Service(name))
-			if scalesOut && !d.Remote && !transfer.PlaceOf(app, d).Definition.Floating {
-				return api.Conflictf("cannot run more instances of service %s: "+
-					"volume %s/%s was moved or restored, so they would all share its files", name, d.App, d.Name).
-					WithHint("run one instance, or give the service a volume with another name")
-			}
-			pin := app.Service(name).Placement.Node
-			samePin := func(o workload.Service) bool { return o.Name == name && o.Placement.Node == pin }
-			newPin := pin != "" && !slices.ContainsFunc(before.Services, samePin)
-			if !newPin || before.Name == "" || d.Protection.Copies != nil {
-				continue
-			}
-			if n, err := s.h.Cluster.Node(pin); err == nil && n.ID != l.Node {
-				return api.Conflictf("service %s is pinned to %s, but volume %s/%s was moved to another node",
-					name, pin, d.App, d.Name).
-					WithHint("run `piccolo volume move %s/%s %s` first", d.App, d.Name, pin)
-			}
-		}
-	}
-	return nil
-}
-
-// becomesReplicated reports whether next has several instances, and the service of that name in before has at most one.
-func becomesReplicated(before []workload.Service, next workload.Service) bool {
-	several := func(s workload.Service) bool {
-		return s.Name == next.Name && (s.Replicas > 1 || s.Mode == workload.ModeGlobal)
-	}
-	return several(next) && !slices.ContainsFunc(before, several)
-}
-
 // homes gives the scheduler the node of each volume with a Location. Its services wait while a hold stops them, or if
 // that node was removed, because they would start without their data anywhere else.
 func (s *Service) homes() map[string]workload.Home {
@@ -156,21 +127,8 @@ func (s *Service) homes() map[string]workload.Home {
 	for _, l := range s.locations.Values() {
 		homes[l.Key] = workload.Home{Node: l.Node}
 	}
-	if missing := len(s.h.MissingData()) > 0; missing || len(homes) > 0 {
-		nodes := s.h.Cluster.Nodes()
-		all := s.All()
-		restoreHints := s.restoreHints(all)
-		for _, v := range all {
-			home, ok := homes[v.Key]
-			if !v.TiedToNode() {
-				delete(homes, v.Key)
-			} else if ok && !slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.ID == home.Node }) {
-				home.Wait = removedReason(v, restoreHints[v.App])
-				homes[v.Key] = home
-			} else if missing && !ok {
-				homes[v.Key] = workload.Home{Restore: restoreHints[v.App]}
-			}
-		}
+	if len(homes) > 0 || len(s.h.MissingData()) > 0 {
+		s.addWaits(homes)
 	}
 
 	for _, hold := range s.holds.Values() {
@@ -244,36 +202,21 @@ func (s *Service) Location(key string) (Location, bool) {
 func (s *Service) Locations() []Location { return s.locations.Values() }
 
 // Nodes returns the IDs of the nodes that have current files of the data. Each replica of a service may have its own.
-// Without a Location, it prefers the nodes whose services use the data to those that only store it.
+// If no member has any, it returns the node of the Location, or else those on which its services would create them.
 func (s *Service) Nodes(d workload.Data) []string {
 	if l, ok := s.Location(d.Key); ok {
 		return []string{l.Node}
 	}
-	var storing, using []string
-	for _, v := range s.h.Cluster.Volumes() {
-		if v.Name == d.Volume {
-			storing = append(storing, v.Node)
-			if len(v.UsedBy) > 0 {
-				using = append(using, v.Node)
-			}
-		}
-	}
-	if len(storing) == 0 { // a bind mount, or a volume that its first container has yet to create
+	piece := s.Inventory().Piece(d)
+	nodes := inventory.Nodes(piece.Current())
+	if len(nodes) == 0 {
 		for _, i := range s.h.Status().Placed(d.App) {
-			if slices.Contains(d.Services, i.Service) {
-				using = append(using, i.Node)
+			if slices.Contains(d.Services, i.Service) && s.remains(i.Node) {
+				nodes = append(nodes, i.Node)
 			}
 		}
 	}
-	for node, kept := range s.h.Status().Paths() {
-		if slices.ContainsFunc(kept.Paths, func(k workload.KeptPath) bool { return k.Key() == d.Key }) {
-			storing = append(storing, node)
-		}
-	}
-	if len(using) == 0 {
-		using = storing
-	}
-	return slices.Compact(slices.Sorted(slices.Values(using)))
+	return slices.Compact(slices.Sorted(slices.Values(nodes)))
 }
 
 // Where returns the only node that has the data. It fails if there is none or several, or if that node is lost.
@@ -310,27 +253,88 @@ func (s *Service) Restarting(node string) error {
 	return nil
 }
 
-// Set records in one write that node has the current files of the data. The nodes that had them keep old copies.
+// Set records in one write that node has the current files of the data. The nodes that had them keep unsaved copies.
 func (s *Service) Set(ctx context.Context, node string, data ...workload.Data) error {
-	return s.set(ctx, nil, node, "", data)
+	return s.set(ctx, nil, choice{node: node}, data)
 }
 
-// set commits writes together with the locations. Unless it is empty, also is a node that is about to get a copy.
-func (s *Service) set(ctx context.Context, writes []records.Write, node, also string, data []workload.Data) error {
+// choice is a change of the node that has the current files.
+type choice struct {
+	node string
+	// copied means that node has received the files of the nodes that had them.
+	copied bool
+	// next, if set, is a node that is about to get a copy.
+	next string
+}
+
+// set commits writes together with the locations.
+func (s *Service) set(ctx context.Context, writes []records.Write, c choice, data []workload.Data) error {
 	seen := map[string]bool{}
+	list := s.Inventory()
 	for _, d := range data {
 		if seen[d.Key] { // shared by several apps
 			continue
 		}
 		seen[d.Key] = true
 		r, _ := s.locations.Get(recordKey(d.Key))
-		old := slices.DeleteFunc(slices.Concat(r.Value.Old, s.Nodes(d), []string{also}), func(id string) bool {
-			return id == node || !s.isMember(id)
-		})
-		l := Location{Key: d.Key, Path: d.Path, Node: node, Old: slices.Compact(slices.Sorted(slices.Values(old)))}
+		l := s.locationAfter(c, r.Value, list.Piece(d))
 		writes = append(writes, s.locations.Put(recordKey(d.Key), r.Revision, l))
 	}
 	return records.Commit(ctx, writes...)
+}
+
+// locationAfter returns the Location of a piece after a choice. before is zero if it had none.
+func (s *Service) locationAfter(c choice, before Location, p inventory.Piece) Location {
+	l := Location{Key: p.Key, Path: p.Path, Node: c.node, Old: []string{c.next}}
+	l.Old = append(l.Old, before.Old...)
+	l.Boards = slices.Clone(before.Boards)
+	for _, v := range p.Versions {
+		l.Old = append(l.Old, v.Node)
+		if v.Unsaved || v.Source == inventory.Live && !c.copied {
+			l.Unsaved = append(l.Unsaved, v.Node)
+		}
+		l.addBoard(v.Place)
+	}
+	if n, err := s.h.Cluster.Node(c.node); err == nil {
+		l.addBoard(n.Name)
+	}
+	otherMembers := func(ids []string) []string {
+		ids = slices.DeleteFunc(ids, func(id string) bool { return id == c.node || !s.isMember(id) })
+		return slices.Compact(slices.Sorted(slices.Values(ids)))
+	}
+	l.Old = otherMembers(l.Old)
+	l.Unsaved = otherMembers(l.Unsaved)
+	return l
+}
+
+// addBoard adds a name to Boards, and drops the oldest beyond maxBoards.
+func (l *Location) addBoard(name string) {
+	if l.Path != "" && name != "" && !slices.Contains(l.Boards, name) {
+		l.Boards = append(l.Boards, name)
+		l.Boards = l.Boards[max(0, len(l.Boards)-maxBoards):]
+	}
+}
+
+// MarkSaved records that the user has exported the old copy on a node.
+func (s *Service) MarkSaved(ctx context.Context, d workload.Data, node string) error {
+	r, _ := s.locations.Get(recordKey(d.Key)) // read first, so that any later change is a conflict
+	p := s.Inventory().Piece(d)
+	at := slices.IndexFunc(p.Versions, func(v inventory.Version) bool { return v.Node == node && v.Unsaved })
+	live := p.Where(func(v inventory.Version) bool { return v.Source == inventory.Live })
+	if at < 0 || len(live) != 1 {
+		return nil
+	}
+	p.Versions[at].Unsaved = false
+	l := s.locationAfter(choice{node: live[0].Node}, r.Value, p)
+	l.Recalled = r.Value.Recalled
+	return records.Commit(ctx, s.locations.Put(recordKey(d.Key), r.Revision, l))
+}
+
+// remains reports whether a node is a member that is not being removed.
+func (s *Service) remains(id string) bool {
+	return slices.ContainsFunc(s.h.Cluster.Nodes(), func(n topology.Node) bool {
+		return n.ID == id && n.Status != topology.StatusTerminating
+	})
 }
 
 // isMember reports whether the node with the given ID belongs to the cluster.
@@ -360,11 +364,34 @@ func (s *Service) Forget(ctx context.Context, key, node string) error {
 		return !slices.ContainsFunc(otherCopies(), func(v workload.KeptVolume) bool { return v.Node == node })
 	})
 
-	l.Old = slices.DeleteFunc(slices.Clone(l.Old), func(id string) bool { return id == node })
+	isNode := func(id string) bool { return id == node }
+	l.Old = slices.DeleteFunc(slices.Clone(l.Old), isNode)
+	l.Unsaved = slices.DeleteFunc(slices.Clone(l.Unsaved), isNode)
 	locatedByReports := func() bool { return l.Path == "" && len(otherCopies()) == 0 }
 	wasLastCopy := l.Node == node && !slices.ContainsFunc(l.Old, s.isMember)
 	if wasLastCopy || len(l.Old) == 0 && locatedByReports() {
 		return records.Commit(ctx, s.locations.Delete(r.Key, r.Revision))
 	}
 	return records.Commit(ctx, s.locations.Put(r.Key, r.Revision, l, store.ForRemoval()))
+}
+
+// ForgetRemoved deletes those Locations of the keys that name a removed node, unless an app still has the volume.
+// It reports whether there were any.
+func (s *Service) ForgetRemoved(ctx context.Context, keys []string) (forgotten bool, err error) {
+	for _, key := range keys {
+		r, located := s.locations.Get(recordKey(key))
+		if !located || s.remains(r.Value.Node) {
+			continue
+		}
+		isDefined := slices.ContainsFunc(s.All(), func(v Volume) bool { return v.Key == key })
+		hasOldCopies := slices.ContainsFunc(r.Value.Old, s.remains)
+		if isDefined || hasOldCopies {
+			continue
+		}
+		if err := records.Commit(ctx, s.locations.Delete(r.Key, r.Revision)); err != nil {
+			return forgotten, err
+		}
+		forgotten = true
+	}
+	return forgotten, nil
 }

@@ -382,6 +382,9 @@ func stat(ctx context.Context, path string) (Usage, error) {
 	err = walk(ctx, path, info, func(name string, st *syscall.Stat_t) {
 		u.Bytes += min(st.Size, st.Blocks*512)
 		taken.add(st)
+		if modified := time.Unix(st.Mtim.Unix()); modified.After(u.Written) {
+			u.Written = modified.UTC()
+		}
 		one := sha256.Sum256(fmt.Append(nil, name, st.Ino, st.Size, st.Ctim))
 		subtle.XORBytes(sum[:], sum[:], one[:]) // independent of the order
 	})

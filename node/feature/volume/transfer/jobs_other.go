@@ -14,6 +14,8 @@ func (job) run(context.Context, io.Reader, io.Writer) (string, error) {
 
 func stat(context.Context, string) (Usage, error) { return Usage{}, errors.ErrUnsupported }
 
+func isEmpty(string) bool { return false }
+
 func created(string) int64 { return 0 }
 
 func setCreated(string, int64) {}

@@ -162,6 +162,7 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 		var info unix.Stat_t
 		r.Usage.Exists = unix.Stat(path, &info) == nil
 		r.Usage.Inode = info.Ino
+		r.Usage.Empty = info.Mode&unix.S_IFMT == unix.S_IFDIR && isEmpty(path)
 		r.Usage.Created = created(path)
 		r.Usage.Kept = siblings(path, oldSuffix)
 		return r, nil

@@ -77,6 +77,8 @@ type Usage struct {
 	FreeFiles *int64 `json:"free_files,omitempty"`
 	// Fingerprint changes with the names, sizes and change times of the files. Writes through mmap may go unnoticed.
 	Fingerprint string `json:"fingerprint,omitempty"`
+	// Written is the latest modification time of the files and directories. A node of format 5 does not report it.
+	Written time.Time `json:"written,omitzero"`
 	// Created is the identity of a volume: when its directory or file was created, in Unix nanoseconds by its
 	// first node's clock. It survives moves, imports and restores. It is 0 if the node or its file system does
 	// not record that.
@@ -126,6 +128,12 @@ func (n Node) Stat(ctx context.Context, p Place) (Usage, error) {
 func (n Node) Exists(ctx context.Context, p Place) (bool, error) {
 	r, err := n.run(ctx, job{Do: doExists, Place: p}, nil, nil)
 	return r.Usage.Exists, err
+}
+
+// HasFiles reports whether the node has a place that is not an empty directory. It reads no directory completely.
+func (n Node) HasFiles(ctx context.Context, p Place) (bool, error) {
+	r, err := n.run(ctx, job{Do: doExists, Place: p}, nil, nil)
+	return r.Usage.Exists && !r.Usage.Empty, err
 }
 
 // KeepIdentity stores Usage.Created on the directory or file of a volume, so that a copy with its attributes continues

@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/inventory"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -65,7 +66,7 @@ func Serve(h *feature.Host, places *place.Service, disks ...records.Input) *Serv
 	h.AlertsAfter(missingDelay, s.missingAlerts)
 	h.APIHooks.BackupAdvice = s.missingAdvice
 	h.Admit(s.admit)
-	places.RestoreHint = s.restoreHint
+	places.Backup = s.newest
 	return s
 }
 
@@ -129,19 +130,21 @@ func restoreCommand(volume string) string {
 	return "`piccolo volume restore " + volume + " --key FILE`"
 }
 
-// restoreHint is like Status.RestoreHint, but omits the date if this master knows of no archive. The target may be
-// unreachable, or have backups from a time when the volume had copies.
-func (s *Service) restoreHint(d workload.Data) string {
+// newest returns the newest backup of some data, if it has a target. The version has no date if this master knows of no
+// archive. The target may be unreachable, or have backups from a time when the volume had copies.
+func (s *Service) newest(d workload.Data) (inventory.Version, bool) {
 	t := taskOf(d)
+	v := inventory.Version{Source: inventory.Backup, Place: t.To}
 	if t.To == "" {
-		return ""
+		return v, false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if st := s.laneOf(t).states[t.key()]; st != nil && st.Archive.Name != "" {
-		return st.RestoreHint()
+		v.Written = st.Archive.Time
+		v.Bytes = new(st.Archive.Bytes)
 	}
-	return "restore a backup with " + restoreCommand(t.name)
+	return v, true
 }
 
 // Selection selects backups.

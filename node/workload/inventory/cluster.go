@@ -1,0 +1,255 @@
+package inventory
+
+import (
+	"iter"
+	"slices"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// Node holds the facts about a member of the cluster.
+type Node struct {
+	*topology.Node
+	Lost bool
+	// Volumes, Shares and Statuses come from its last report.
+	Volumes  []string
+	Shares   workload.Shares
+	Statuses iter.Seq[workload.InstanceStatus]
+	// Paths lists the host paths that services have written to, and Planned the instances in its plan.
+	Paths   []workload.KeptPath
+	Planned []workload.Instance
+}
+
+// Location is the outcome of a choice among the versions of a piece. It names nodes by their IDs.
+type Location struct {
+	// Node has the live version. Old lists the nodes with old versions, and Unsaved those of them that were not copied.
+	Node         string
+	Old, Unsaved []string
+}
+
+// Cluster holds the facts from which the versions are derived. It is not safe for concurrent use.
+type Cluster struct {
+	// Nodes omits the nodes that are being removed.
+	Nodes []Node
+	// Removed is the data that removed nodes had, and that is still missing.
+	Removed []workload.LeftData
+	// Location returns the Location of a workload.Data.Key, if there is one.
+	Location func(key string) (Location, bool)
+
+	// holdings lists what the nodes have, by key. It is nil until a piece is needed.
+	holdings map[string][]holding
+}
+
+// holding is what one node has of a piece.
+type holding struct {
+	node *Node
+	// stored means that the node is known to have files.
+	stored bool
+	users  []*workload.Instance
+}
+
+func (c *Cluster) index() {
+	c.holdings = map[string][]holding{}
+	for n := range c.Nodes {
+		node := &c.Nodes[n]
+		of := func(key string) *holding {
+			list := c.holdings[key]
+			if len(list) == 0 || list[len(list)-1].node != node {
+				list = append(list, holding{node: node})
+				c.holdings[key] = list
+			}
+			return &list[len(list)-1]
+		}
+		for _, name := range node.Volumes {
+			of(name).stored = true
+		}
+		for _, path := range node.Paths {
+			of(path.Key()).stored = true
+		}
+		for at := range node.Planned {
+			i := &node.Planned[at]
+			for _, m := range i.Spec.Mounts {
+				key := m.DataKey(i.App, i.Volumes)
+				waitsForPath := m.Type == workload.MountBind && i.DataOn != "" && !node.hasCreated(i)
+				if key != "" && !waitsForPath {
+					h := of(key)
+					h.users = append(h.users, i)
+				}
+			}
+		}
+	}
+}
+
+// hasCreated reports whether the node has created the container of a planned instance.
+func (n *Node) hasCreated(i *workload.Instance) bool {
+	for status := range n.Statuses {
+		if status.ID == i.ID {
+			return status.Container != "" || status.Completed || status.State.Runs()
+		}
+	}
+	return false
+}
+
+func (n *Node) version(source Source) Version {
+	return Version{Source: source, Node: n.ID, Place: n.Name, Lost: n.Lost}
+}
+
+func (h holding) version(source Source) Version {
+	v := h.node.version(source)
+	v.users = h.users
+	v.unconfirmed = !h.stored && !slices.ContainsFunc(h.users, h.node.hasCreated)
+	return v
+}
+
+func (c *Cluster) node(id string) *Node {
+	for n := range c.Nodes {
+		if c.Nodes[n].ID == id {
+			return &c.Nodes[n]
+		}
+	}
+	return nil
+}
+
+// Piece returns a named volume or a host path with the versions that nodes have. The app is the one that mounts it.
+func (c *Cluster) Piece(app *workload.App, d workload.Data) Piece {
+	if c.holdings == nil {
+		c.index()
+	}
+	p := Piece{Data: d, Kind: KindOf(app, d)}
+	if l, located := c.Location(d.Key); located {
+		p.Located = true
+		p.Versions = c.locatedVersions(p, l)
+	} else {
+		p.Versions = c.reportedVersions(p)
+	}
+	return p
+}
+
+// locatedVersions returns the versions of a piece that has a Location, the live one first.
+func (c *Cluster) locatedVersions(p Piece, l Location) []Version {
+	live := Version{Source: Live, Node: l.Node, Removed: true}
+	if n := c.node(l.Node); n != nil {
+		live = n.version(Live)
+	}
+	for _, removed := range c.Removed {
+		if removed.Node == l.Node {
+			live.Place = removed.Name
+		}
+	}
+
+	versions := []Version{live}
+	for n := range c.Nodes {
+		node := &c.Nodes[n]
+		recorded := slices.Contains(l.Old, node.ID)
+		at := slices.IndexFunc(c.holdings[p.Key], func(h holding) bool { return h.node == node })
+		h := holding{node: node}
+		if at >= 0 {
+			h = c.holdings[p.Key][at]
+		}
+		// Nodes report all their volumes, but no host paths.
+		hasFiles := h.stored || recorded && p.Path != ""
+		if node.ID == l.Node {
+			versions[0].users = h.users
+		} else if hasFiles {
+			old := node.version(Old)
+			old.users = h.users
+			old.Unsaved = p.Kind == Single && (!recorded || slices.Contains(l.Unsaved, node.ID))
+			versions = append(versions, old)
+		}
+	}
+	return versions
+}
+
+// reportedVersions returns the versions of a piece that has no Location.
+func (c *Cluster) reportedVersions(p Piece) (versions []Version) {
+	holdings := c.holdings[p.Key]
+	inUse := slices.ContainsFunc(holdings, func(h holding) bool { return len(h.users) > 0 })
+
+	// If the only version is in use, a removed node had another one.
+	var superseded []string
+	if !inUse || p.Kind != Single {
+		for _, removed := range c.Removed {
+			if had(removed, p.Data) {
+				versions = append(versions, Version{Source: Live, Node: removed.Node, Place: removed.Name, Removed: true})
+				superseded = append(superseded, removed.Volumes[p.Key].Others...)
+			}
+		}
+	}
+
+	for _, h := range holdings {
+		source := Live
+		switch {
+		case len(h.users) > 0:
+		case inUse && p.Kind == Single, slices.Contains(superseded, h.node.ID):
+			source = Old
+		case inUse:
+			source = Spare
+		}
+		v := h.version(source)
+		v.Unsaved = source == Old && p.Kind == Single
+		versions = append(versions, v)
+	}
+	return versions
+}
+
+// had reports whether a removed node had some data. Its record has host paths only as the slots that wrote to them.
+func had(removed workload.LeftData, d workload.Data) bool {
+	if d.Path == "" {
+		_, hadVolume := removed.Volumes[d.Key]
+		return hadVolume
+	}
+	return slices.ContainsFunc(removed.Slots, func(slot string) bool {
+		return slices.ContainsFunc(d.Services, func(service string) bool { return workload.IsSlotOf(slot, d.App, service) })
+	})
+}
+
+// Anonymous returns the anonymous volumes that hold data of a service, with their live versions.
+func (c *Cluster) Anonymous(app string, s *workload.Service) (pieces []Piece) {
+	add := func(target string, v Version) {
+		at := slices.IndexFunc(pieces, func(p Piece) bool { return p.Target == target })
+		if at < 0 {
+			at = len(pieces)
+			d := workload.Data{Key: workload.AnonymousKey(app, s.Name), App: app, Name: s.Name, Services: []string{s.Name}}
+			pieces = append(pieces, Piece{Data: d, Target: target})
+		}
+		if _, listed := pieces[at].On(v.Node); !listed {
+			pieces[at].Versions = append(pieces[at].Versions, v)
+		}
+	}
+
+	for n := range c.Nodes {
+		node := &c.Nodes[n]
+		for at := range node.Planned {
+			i := &node.Planned[at]
+			if i.App != app || i.Service != s.Name {
+				continue
+			}
+			for _, target := range node.anonymousData(s, i.Slot, app) {
+				add(target, holding{node: node, stored: true, users: []*workload.Instance{i}}.version(Live))
+			}
+		}
+	}
+	for _, removed := range c.Removed {
+		for _, slot := range removed.Slots {
+			for _, target := range removed.Anonymous[slot] {
+				if workload.IsSlotOf(slot, app, s.Name) && s.KeepsAnonymous(target) {
+					add(target, Version{Source: Live, Node: removed.Node, Place: removed.Name, Removed: true})
+				}
+			}
+		}
+	}
+	return pieces
+}
+
+// anonymousData returns the sorted targets of the written anonymous volumes of a slot. They pass from one instance of
+// the slot to the next, so any of its reports counts.
+func (n *Node) anonymousData(s *workload.Service, slot, app string) (targets []string) {
+	for status := range n.Statuses {
+		if status.App == app && status.Service == s.Name && status.Slot == slot {
+			targets = append(targets, s.AnonymousData(status)...)
+		}
+	}
+	slices.Sort(targets)
+	return slices.Compact(targets)
+}
