@@ -106,8 +106,12 @@ func (a App) whyStuck(s Service, i InstanceStatus, unplaced *InstanceStatus) Tex
 	if targets := s.AnonymousData(i); len(targets) > 0 {
 		return ReasonCannotMove.Say(cannotMove + "its anonymous volume at " + targets[0] + " is on " + board)
 	}
-	switch volumes := s.Spec.HomeVolumes(a.Volumes); {
-	case len(volumes) > 0 && !slices.ContainsFunc(volumes, func(v string) bool { return !a.Protections[v].Mirrored() }):
+	volumes := s.Spec.HomeVolumes(a.Volumes)
+	plain := func(volume string) bool { return !a.Protections[volume].Mirrored() }
+	allMirrored := len(volumes) > 0 && !slices.ContainsFunc(volumes, plain)
+	volumes = append(volumes, a.projectData(s)...)
+	switch {
+	case allMirrored:
 		return Say(": it is on " + board + ", and no copy of its data has taken over")
 	case len(volumes) == 1:
 		return ReasonCannotMove.Say(cannotMove + "its volume " + volumes[0] + " is on " + board)
@@ -124,6 +128,19 @@ func (a App) whyStuck(s Service, i InstanceStatus, unplaced *InstanceStatus) Tex
 		}
 	}
 	return Say(": it is on " + board)
+}
+
+// projectData returns the names of the writable project directories that keep a service on its node.
+func (a App) projectData(s Service) (names []string) {
+	if s.Placement.Floating || s.Mode == ModeGlobal {
+		return nil
+	}
+	for _, d := range a.Data() {
+		if IsOwnPath(a.Name, d.Path) && slices.Contains(d.Services, s.Name) && !d.Protection.Mirrored() {
+			names = append(names, d.Name)
+		}
+	}
+	return names
 }
 
 func (i InstanceStatus) absence() string {

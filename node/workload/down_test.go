@@ -15,6 +15,8 @@ func TestOutageNamesItsCause(t *testing.T) {
 	plain := workload.Service{Name: "db", Mode: workload.ModeReplicated, Replicas: 1}
 	stateful, pinned, none := plain, plain, plain
 	stateful.Spec.Mounts = []workload.Mount{{Type: workload.MountVolume, Source: "pgdata"}}
+	project := stateful
+	project.Spec.Mounts = []workload.Mount{stateful.Spec.Mounts[0], {Type: workload.MountBind, Source: workload.OwnPath("iot", "conf")}}
 	pinned.Placement.Node, none.Replicas = "board3", 0
 	lost, starting := on("board3", workload.StateLost, ""), on("board1", workload.StateStarting, "")
 	nowhere, completed := on("", workload.StatePending, "board1: has no /dev/ttyUSB0"), lost
@@ -27,8 +29,9 @@ func TestOutageNamesItsCause(t *testing.T) {
 		updating  bool
 		want      string
 	}{
-		"volume":           {stateful, instances{lost}, false, "iot/db is down and cannot move: its volume pgdata is on board3, which is lost"},
-		"during an update": {stateful, instances{lost}, true, "iot/db is down and cannot move: its volume pgdata is on board3, which is lost"},
+		"volume":            {stateful, instances{lost}, false, "iot/db is down and cannot move: its volume pgdata is on board3, which is lost"},
+		"project directory": {project, instances{lost}, false, "iot/db is down and cannot move: its volumes pgdata, conf are on board3, which is lost"},
+		"during an update":  {stateful, instances{lost}, true, "iot/db is down and cannot move: its volume pgdata is on board3, which is lost"},
 		"maintenance": {stateful, instances{on("board3", workload.StateStopped, workload.StoppedInMaintenance)}, false,
 			"iot/db is down and cannot move: its volume pgdata is on board3, which is in maintenance"},
 		"deployed in maintenance": {stateful, instances{on("board3", workload.StateStopped, workload.StoppedInMaintenance), on("board3", workload.StatePending, "")}, false,
