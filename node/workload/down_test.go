@@ -56,7 +56,7 @@ func TestOutageNamesItsCause(t *testing.T) {
 		if c.updating {
 			rollout.State = workload.RolloutUpdating
 		}
-		st := workload.Describe(workload.AppRecord{Name: "iot", Revision: 1}, workload.App{Services: []workload.Service{c.service}}, rollout, c.instances)
+		st := workload.Describe(workload.AppRecord{Name: "iot", Revision: 1}, workload.App{Name: "iot", Services: []workload.Service{c.service}}, rollout, c.instances)
 		same(t, name, strings.Join(workload.Outages(st), "\n"), c.want)
 	}
 }

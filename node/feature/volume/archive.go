@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"slices"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
@@ -20,6 +21,8 @@ type ExportRequest struct {
 	Node string `json:"-" query:"node" help:"export the copy on {NODE}"`
 	// Snapshot selects a snapshot of a protected volume.
 	Snapshot string `json:"-" query:"snapshot" help:"export snapshot {NAME} of a protected volume"`
+	// Replaced selects earlier contents, by their path in VolumeCopy.Replaced.
+	Replaced string `json:"-" query:"replaced" help:"export the replaced contents at {PATH}, which volume show lists"`
 	// Stop stops the volume's services during the whole export. Otherwise they are paused for the files that change.
 	Stop bool      `json:"-" query:"stop" help:"stop the volume's services during the export"`
 	To   io.Writer `json:"-" download:"binary"`
@@ -50,10 +53,14 @@ func (s *server) export(ctx context.Context, p auth.Principal, r ExportRequest) 
 	if err != nil {
 		return err
 	}
-	if v.Protection.Copies != nil || r.Snapshot != "" {
+	if r.Replaced != "" {
+		return s.exportReplaced(ctx, r)
+	}
+	if r.Snapshot != "" || v.Protection.Copies != nil && !s.hasOnlyPlainCopy(r.Volume, r.Node) {
 		return s.exportProtected(ctx, v, r)
 	}
-	if a, ok := s.anonymous.Find(r.Volume); ok {
+	a, isAnonymous := s.anonymous.Find(r.Volume)
+	if isAnonymous {
 		r.Node = cmp.Or(r.Node, a.Node.ID)
 		if r.Stop && len(a.UsedBy) > 0 {
 			return api.Invalidf("--stop needs a named volume").
@@ -64,6 +71,54 @@ func (s *server) export(ctx context.Context, p auth.Principal, r ExportRequest) 
 	if err != nil {
 		return err
 	}
+	if err := s.exportPlain(ctx, v, n, r); err != nil {
+		return err
+	}
+
+	// The archive is complete. If this fails, the alert about an old copy stays.
+	if isAnonymous && a.Old() {
+		_ = s.anonymous.MarkSaved(ctx, a)
+	} else if !isAnonymous {
+		_ = s.places.MarkSaved(ctx, v.Data, n.ID)
+	}
+	return nil
+}
+
+// hasOnlyPlainCopy reports whether a node has plain files of a protected volume, and is not its writer.
+func (s *server) hasOnlyPlainCopy(ref, node string) bool {
+	there := slices.DeleteFunc(s.copiesOf(ref), func(c VolumeCopy) bool { return c.NodeName != node && c.Node != node })
+	return len(there) == 1 && there[0].Disk == nil
+}
+
+// exportReplaced exports contents that an import, a restore or a deploy has set aside.
+func (s *server) exportReplaced(ctx context.Context, r ExportRequest) error {
+	if r.Snapshot != "" || r.Stop {
+		return api.Invalidf("--replaced cannot be combined with --snapshot or --stop")
+	}
+	for _, c := range s.withLeftovers(r.Volume) {
+		selected := r.Node == "" || r.Node == c.NodeName || r.Node == c.Node
+		if !selected || c.AsOf != nil {
+			continue
+		}
+		if d, ok := s.disks.Of(c.key); ok && c.Disk != nil {
+			v, _ := d.Volume(c.key)
+			c.place = placeOnDisk(d, v)
+		}
+		node := transfer.On(s.Host, c.Node)
+		kept, err := node.OldCopies(ctx, c.place)
+		if err != nil {
+			return err
+		}
+		if slices.Contains(kept, r.Replaced) {
+			return node.Export(ctx, transfer.Place{Path: r.Replaced, Binds: c.place.Binds}, r.To)
+		}
+	}
+	return api.NotFoundf("no reachable node has replaced contents of %s at %.200q", r.Volume, r.Replaced).
+		WithHint("run `piccolo volume show %s` to list them", r.Volume)
+}
+
+// exportPlain exports the files of a plain volume on a node.
+func (s *server) exportPlain(ctx context.Context, v place.Volume, n topology.Node, r ExportRequest) error {
 	if r.Stop {
 		hold, err := s.places.Hold(ctx, "exporting its data", v.Data)
 		if err != nil {

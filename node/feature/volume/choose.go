@@ -2,7 +2,6 @@ package volume
 
 import (
 	"context"
-	"errors"
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
@@ -43,9 +42,6 @@ func (s *server) surveyDisk(ctx context.Context, d workload.Data, r disk.Record)
 	return p
 }
 
-// errNewer is wrapped by the error of a command that would pass over a newer version.
-var errNewer = errors.New("may be newer")
-
 // checkNewest returns an error if choosing a version would pass over one that may be newer.
 func checkNewest(p inventory.Piece, chosen inventory.Version) error {
 	newer := p.PassedOver(chosen)
@@ -56,16 +52,15 @@ func checkNewest(p inventory.Piece, chosen inventory.Version) error {
 	for _, v := range newer {
 		names = append(names, v.Describe())
 	}
-	instead := chosen.Describe()
+	problem := strings.Join(names, " and ") + " may be newer than " + chosen.Describe()
 	if chosen.Blank || chosen.Source == inventory.Empty {
-		instead = "an empty volume"
+		problem = p.Ref() + " would start empty, without " + strings.Join(names, " and ")
 	}
 	command := p.Command(newer[0])
 	if newer[0].Source == inventory.Live && len(p.Current()) == 1 {
 		command = "piccolo volume move " + p.Ref() + " NODE"
 	}
-	return api.Conflictf("%s: %s %w than %s", p.Ref(), strings.Join(names, " and "), errNewer, instead).
-		WithHint("run `%s` to use the newest version, or add --ignore-newer", command)
+	return api.Conflictf("%s", problem).WithHint("run `%s` to use the newest version, or add --ignore-newer", command)
 }
 
 // checkNewestOn is checkNewest for the files that a node has of some plain volumes, which may be none.

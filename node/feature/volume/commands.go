@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"text/tabwriter"
 	"time"
 
 	"github.com/google/renameio/v2"
@@ -20,6 +21,7 @@ import (
 	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/workload/inventory"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -135,6 +137,12 @@ func (c VolumeCopy) notes() (notes []string) {
 	} else if c.Old {
 		notes = append(notes, "old copy")
 	}
+	if c.Unsaved {
+		notes = append(notes, "may have writes that exist nowhere else")
+	}
+	if c.Old && c.Left.IsZero() && !c.Written.IsZero() {
+		notes = append(notes, "last written "+c.Written.Local().Format(time.DateTime))
+	}
 	if c.Former != "" {
 		notes = append(notes, "no app defines it")
 	}
@@ -167,7 +175,32 @@ func runShow(ctx context.Context, c op.Doer, ref string) (op.Output, error) {
 			line("Replaced", path+" on "+v.NodeName)
 		}
 	}
+	if len(d.Choices) > 0 {
+		out.Page = append(out.Page, "", ref+" has no current data on a running node. Choose one, best first:")
+		out.Page = append(out.Page, choiceLines(d.Choices)...)
+	}
 	return out, err
+}
+
+// choiceLines formats choices as a table without a header.
+func choiceLines(choices []inventory.Choice) []string {
+	var text strings.Builder
+	table := tabwriter.NewWriter(&text, 0, 0, 3, ' ', 0)
+	for _, c := range choices {
+		what, written, size := c.Place, "", ""
+		if c.Node == "" {
+			what = string(c.Source)
+		}
+		if !c.Written.IsZero() {
+			written = "written " + c.Written.Local().Format(time.DateTime)
+		}
+		if c.Bytes != nil {
+			size = op.Bytes(*c.Bytes).String()
+		}
+		fmt.Fprintf(table, "  %s\t%s\t%s\t%s\n", what, written, size, c.Command)
+	}
+	_ = table.Flush() // a Builder does not fail
+	return strings.Split(strings.TrimSuffix(text.String(), "\n"), "\n")
 }
 
 // consent is the flag of a command that asks for confirmation.
@@ -180,14 +213,27 @@ func runMove(ctx context.Context, c op.Doer, r struct {
 	consent
 }) (op.Output, error) {
 	if r.NoCopy && r.Node != "" {
-		question := fmt.Sprintf("%s and all volumes that move with it will have the files on %s, "+
-			"which may be old or missing. Continue?", r.Volume, r.Node)
-		if err := op.TerminalOf(ctx).Confirm(question); err != nil {
+		d, err := Show.Call(ctx, c, r.Volume)
+		if err != nil {
+			return op.Output{}, err
+		}
+		if err := op.TerminalOf(ctx).Confirm(noCopyQuestion(r.Volume, r.Node, d)); err != nil {
 			return op.Output{}, err
 		}
 	}
 	m, err := MoveAndWait(ctx, c, r.MoveRequest)
 	return op.Output{Value: m, Text: m.String()}, err
+}
+
+// noCopyQuestion says what a volume will have after a move without copying.
+func noCopyQuestion(volume, node string, d VolumeDetail) string {
+	files := "start empty, because " + node + " has none of its files"
+	for _, c := range d.Copies {
+		if c.NodeName == node || c.Node == node {
+			files = "have " + inventory.Version{Place: c.NodeName, Written: c.Written}.Describe()
+		}
+	}
+	return fmt.Sprintf("%s will %s. The other volumes of its services switch to %s too. Continue?", volume, files, node)
 }
 
 // String describes the move in a sentence or two.
@@ -203,6 +249,10 @@ func (m Moved) String() string {
 		}
 		text += fmt.Sprintf(" The old copy on %s (%s) is kept until you run %s.",
 			m.From, op.Bytes(m.Bytes), strings.Join(commands, " and "))
+	}
+	if len(m.Unpinned) > 0 {
+		text += fmt.Sprintf(" The pin of %s no longer applies: if your file has one, change it to %s.",
+			strings.Join(m.Unpinned, ", "), m.To)
 	}
 	return text
 }
@@ -227,7 +277,7 @@ func runExport(ctx context.Context, c op.Doer, r struct {
 	}
 	var total int64
 	isMeasured := func(v VolumeCopy) bool { return !v.Old && v.Bytes != nil }
-	if i := slices.IndexFunc(d.Copies, isMeasured); i >= 0 && r.Node == "" {
+	if i := slices.IndexFunc(d.Copies, isMeasured); i >= 0 && r.Node+r.Replaced == "" {
 		total = *d.Copies[i].Bytes
 	}
 	if d.InUse && !r.Stop && d.Disk == nil && cannotPause(ctx, c, d.Copies) {

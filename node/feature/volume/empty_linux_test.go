@@ -32,7 +32,7 @@ func TestEmptyStartOfAMovedVolumeAvoidsItsOldCopy(t *testing.T) {
 	c.Skip(time.Minute)
 	_, err := api.RemoveNode.Call(t.Context(), admin, removed.ID)
 	c.Must(err)
-	start := api.StartRequest{App: "shop", Empty: true}
+	start := api.StartRequest{App: "shop", Empty: true, IgnoreNewer: true}
 
 	setSpare(topology.StatusMaintenance)
 	_, err = api.StartApp.Call(t.Context(), admin, start)

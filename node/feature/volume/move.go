@@ -26,6 +26,8 @@ type MoveRequest struct {
 	Node string `json:"node,omitempty" arg:""`
 	// NoCopy makes the services use whatever the destination has: an older copy, or nothing.
 	NoCopy bool `json:"no_copy,omitempty" flag:"no-copy" help:"use the files that NODE already has, even if they are old or missing"`
+	// IgnoreNewer moves although that passes over files or a backup that may be newer.
+	IgnoreNewer bool `json:"ignore_newer,omitempty" flag:"ignore-newer" help:"continue although another version may be newer"`
 	// ID names the operation. With it, the request can be repeated, and the move continues if the caller disconnects.
 	ID string `json:"-" query:"id"`
 }
@@ -38,6 +40,8 @@ type Moved struct {
 	From  string `json:"from,omitempty"`
 	To    string `json:"to"`
 	Bytes int64  `json:"bytes"`
+	// Unpinned lists the services, as APP/SERVICE, whose pin to another node the move has overridden.
+	Unpinned []string `json:"unpinned,omitempty"`
 }
 
 // Move stops the services of a volume, copies all their volumes to another node and starts them there. The source
@@ -57,6 +61,9 @@ var Move = op.Op[MoveRequest, Moved]{
 		operation := "move volume to " + topology.Shorten(cmp.Or(r.Node, "another node"))
 		if r.NoCopy {
 			operation += " without copying"
+		}
+		if r.IgnoreNewer {
+			operation += " ignoring newer versions"
 		}
 		return operation, r.Volume
 	},
@@ -120,7 +127,18 @@ func (s *server) planMove(ctx context.Context, p auth.Principal, r MoveRequest) 
 		return plan, err
 	}
 	plan.Request.Node = m.to.ID
-	return plan, nil
+	if r.NoCopy {
+		if err := m.checkNoneAbandoned(); err != nil {
+			return plan, err
+		}
+	}
+	switch {
+	case r.IgnoreNewer:
+		return plan, nil
+	case r.NoCopy:
+		return plan, s.checkNewestOn(ctx, m.to.ID, m.volumes)
+	}
+	return plan, s.checkNoUnsavedOn(ctx, m.to.ID, m.volumes)
 }
 
 // oldAnonymous returns the anonymous volume with a name, if no instance uses it.
@@ -183,7 +201,7 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 	if err := m.chooseNodes(p, r); err != nil {
 		return Moved{}, err
 	}
-	out := Moved{From: m.from.Name, To: m.to.Name}
+	out := Moved{From: m.from.Name, To: m.to.Name, Unpinned: m.pinnedElsewhere()}
 	for _, v := range m.volumes {
 		out.Volumes = append(out.Volumes, v.Ref())
 	}
@@ -226,6 +244,19 @@ func (m *move) prepare(ctx context.Context, out *Moved) (err error) {
 		return err
 	}
 	return m.places.Prefetch(ctx, m.to.ID, m.keys(), m.Apps()...)
+}
+
+// pinnedElsewhere returns the moving services that are pinned to another node than the destination.
+func (m *move) pinnedElsewhere() (services []string) {
+	for _, app := range m.Apps() {
+		for _, s := range app.Services {
+			pin := s.Placement.Node
+			if hasService(m.volumes, app.Name, s.Name) && pin != "" && pin != m.to.ID && !m.to.Called(pin) {
+				services = append(services, app.Name+"/"+s.Name)
+			}
+		}
+	}
+	return services
 }
 
 // arrived reports whether the masters have recorded the destination as the location of all the volumes.
@@ -509,7 +540,7 @@ func (m *move) run(ctx context.Context, out *Moved) error {
 		e.Message = fmt.Sprintf("cannot move to %s, so the services stay on %s: %s", m.to.Name, m.from.Name, e.Message)
 		return &e
 	}
-	return hold.Set(m.to.ID, append(m.data(), m.anonymousData(m.volumes, m.from.ID)...)...)
+	return hold.SetCopied(m.to.ID, append(m.data(), m.anonymousData(m.volumes, m.from.ID)...)...)
 }
 
 // checkDestination fails if a drain of the destination has begun during the move. The services could not start there.

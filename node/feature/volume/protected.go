@@ -23,6 +23,8 @@ import (
 type TakeoverRequest struct {
 	Volume string `json:"-" path:"volume"`
 	Node   string `json:"node" arg:""`
+	// IgnoreNewer takes over although another copy is newer.
+	IgnoreNewer bool `json:"ignore_newer,omitempty" flag:"ignore-newer" help:"continue although another copy is newer"`
 	// DryRun only describes the copy.
 	DryRun bool `json:"-" query:"dry_run"`
 }
@@ -63,6 +65,13 @@ func (s *server) takeOver(ctx context.Context, _ auth.Principal, r TakeoverReque
 	to, err := s.Cluster.Node(r.Node)
 	if err != nil {
 		return disk.Takeover{}, err
+	}
+	app, name, _ := strings.Cut(r.Volume, "/")
+	copies := s.surveyDisk(ctx, workload.Data{App: app, Name: name}, d)
+	if chosen, usable := copies.On(to.ID); usable && !r.IgnoreNewer {
+		if err := checkNewest(copies, chosen); err != nil {
+			return disk.Takeover{}, err
+		}
 	}
 	return s.disks.TakeOver(ctx, d, to, r.DryRun)
 }

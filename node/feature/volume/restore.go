@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/inventory"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -45,6 +46,8 @@ type RestoreRequest struct {
 	As string `json:"as,omitempty"`
 	// Node receives data that is on no reachable node. The default is the best node that can run the services.
 	Node string `json:"node,omitempty"`
+	// IgnoreNewer restores missing data although a reachable node may have a newer version.
+	IgnoreNewer bool `json:"ignore_newer,omitempty"`
 	// ID names the operation. With it, the request can be repeated, and the restore continues if the caller disconnects.
 	ID string `json:"-" query:"id"`
 }
@@ -116,6 +119,9 @@ func (r RestoreRequest) operation() string {
 	}
 	if r.TrustOldKeys {
 		text += " trusting old keys"
+	}
+	if r.IgnoreNewer {
+		text += " ignoring newer versions"
 	}
 	if r.Snapshot != "" {
 		text += " to snapshot " + topology.Shorten(r.Snapshot)
@@ -391,6 +397,10 @@ func (x *restore) run(ctx context.Context) (err error) {
 		defer p.source.Close()
 	}
 
+	if err := x.checkNewest(ctx); err != nil || len(x.parts) == 0 {
+		return err
+	}
+
 	if err := x.chooseNode(); err != nil {
 		return err
 	}
@@ -418,6 +428,32 @@ func (x *restore) run(ctx context.Context) (err error) {
 		return err
 	}
 	return x.replaceVolumes(ctx)
+}
+
+// checkNewest refuses to restore missing data of which a node may have a newer version. With All, it skips that data.
+func (x *restore) checkNewest(ctx context.Context) error {
+	if x.IgnoreNewer || x.As != "" {
+		return nil
+	}
+	var wanted []*restorePart
+	for _, p := range x.parts {
+		var err error
+		if p.missing {
+			backup := inventory.Version{Source: inventory.Backup, Written: p.source.Time}
+			err = checkNewest(x.places.Survey(ctx, p.Volume), backup)
+		}
+		switch {
+		case err == nil:
+			wanted = append(wanted, p)
+		case x.All:
+			e := api.Classify(err)
+			x.skipped = append(x.skipped, Restored{Volume: p.Ref(), Skipped: e.Message + ": " + e.Hint})
+		default:
+			return err
+		}
+	}
+	x.parts = wanted
+	return nil
 }
 
 // checkRoom refuses archives that do not fit beside the present files, while the services still run.

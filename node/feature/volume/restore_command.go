@@ -51,6 +51,7 @@ type restoreFlags struct {
 	Node     string `help:"{NODE} for data whose node is gone"`
 	Yes      bool   `help:"do not ask for confirmation"`
 
+	IgnoreNewer  bool `flag:"ignore-newer" help:"restore missing data although a node may have a newer version"`
 	TrustOldKeys bool `flag:"trust-old-keys" help:"accept a backup from before the cluster got new keys"`
 }
 
@@ -64,6 +65,7 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 		As:           strings.TrimPrefix(f.As, OfVolume(f.Volume).App+"/"),
 		Node:         f.Node,
 		TrustOldKeys: f.TrustOldKeys,
+		IgnoreNewer:  f.IgnoreNewer,
 	}
 	if r.At, err = volumebackup.ParseTime(f.At, time.Now()); err != nil {
 		return out, err

@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
+	"piccolo.io/piccolo/node/workload/inventory"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -71,7 +72,7 @@ func (x *diskRestore) skipReason() string {
 	case !x.history.Missing(x.disk):
 		return "its data is present"
 	}
-	if heirs := x.disks.Heirs(x.disk); len(heirs) > 0 {
+	if heirs := x.disks.Heirs(x.disk); len(heirs) > 0 && !x.IgnoreNewer {
 		return "node " + heirs[0] + " has a copy: see `piccolo volume takeover`"
 	}
 	if x.From == "" && x.volume.Protection.Backup.To == "" {
@@ -91,6 +92,12 @@ func (x *diskRestore) run(ctx context.Context) (err error) {
 	}
 	if err := x.places.Restarting(x.disk.Writer); err != nil {
 		return err
+	}
+	if x.history.Missing(x.disk) && x.fromTarget() && x.As == "" && !x.IgnoreNewer {
+		backup := inventory.Version{Source: inventory.Backup, Written: src.Time}
+		if err := checkNewest(x.surveyDisk(ctx, x.volume.Data, x.disk), backup); err != nil {
+			return err
+		}
 	}
 	node, err := x.destination()
 	if err != nil {
@@ -127,7 +134,11 @@ func (x *diskRestore) run(ctx context.Context) (err error) {
 	if x.All && !x.history.Missing(x.disk) {
 		return api.Conflictf("its node has returned meanwhile")
 	}
-	return x.activate(hold.Context(), image, n.ID, done)
+	if err := x.activate(hold.Context(), image, n.ID, done); err != nil {
+		return err
+	}
+	_ = x.disks.MarkSaved(ctx, x.disk, x.Snapshot) // otherwise its alert stays
+	return nil
 }
 
 // activate replaces the held disk with an image on a node, and adds its volumes to the journal.
@@ -380,5 +391,9 @@ func (s *server) exportProtected(ctx context.Context, v place.Volume, r ExportRe
 		return err
 	}
 	defer image.Close()
-	return image.Export(ctx, v.Name, r.To)
+	if err := image.Export(ctx, v.Name, r.To); err != nil {
+		return err
+	}
+	_ = s.disks.MarkSaved(ctx, d, r.Snapshot) // otherwise its alert stays
+	return nil
 }

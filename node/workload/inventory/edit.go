@@ -159,11 +159,14 @@ func (k *checker) checkPlacement(s, was *workload.Service, p Piece) {
 	// The scheduler lets a service follow a Location despite its pin, which is often only where it was first deployed.
 	rules := *s
 	hasNewPin := was != nil && was.Placement.Node != s.Placement.Node
-	if protected || p.Located && !hasNewPin {
+	if p.Located && !hasNewPin {
 		rules.Placement.Node = ""
 	}
 
 	needed := k.versionsOf(was, p)
+	if p.Volume != "" && was != nil { // the scheduler keeps a slot with a volume that it has only planned, too
+		needed = slices.DeleteFunc(p.Current(), func(v Version) bool { return !v.usedBy(k.Before.Name, was.Name) })
+	}
 	if len(needed) == 0 { // any version will do
 		needed = filled(p)
 		reached := func(v Version) bool { return k.reaches(&rules, p, v) }
@@ -178,15 +181,16 @@ func (k *checker) checkPlacement(s, was *workload.Service, p Piece) {
 		if k.reaches(&rules, p, v) || acceptedBefore {
 			continue
 		}
-		name := p.Ref()
+		command := "piccolo volume move " + p.Ref() + " NODE"
 		if p.Target != "" {
-			name = AnyVolume
+			command = "piccolo volume move " + AnyVolume + " NODE"
+		} else if v.unconfirmed {
+			command += " --no-copy"
 		}
 		k.add(Parting{
 			Piece: p, Version: v, EvenIfBlank: p.Path == "" && p.Target == "" || p.Located,
 			Problem: fmt.Sprintf("%s cannot move: %s is on %s, which %s", s.Name, p.subject(), v.Place, why),
-			Hint: fmt.Sprintf("move the data first with `piccolo volume move %s NODE`, "+
-				"while the deployed service is allowed on both nodes", name),
+			Hint:    "first run `" + command + "`, while the deployed service is allowed on both nodes",
 		})
 	}
 }

@@ -252,8 +252,9 @@ func TestEditsThatPartAServiceFromItsData(t *testing.T) {
 			w = newWorld() // the first deploy never got as far as a container
 			w.run(before, "db", "a")
 			w.node("a").Statuses = slices.Values([]workload.InstanceStatus{})
-			if got := problems(w, before, shop(mount, test.edits...)); got != "" {
-				t.Errorf("%s, %s without files: got %q, want no problem", name, kind, got)
+			staysPlanned := kind == "named" && strings.Contains(test.problem, "which is not b")
+			if got := problems(w, before, shop(mount, test.edits...)); (got != "") != staysPlanned {
+				t.Errorf("%s, %s without files: got %q, want a refusal: %t", name, kind, got, staysPlanned)
 			}
 		}
 	}

@@ -23,8 +23,9 @@ const newOperation = (nodes) => (nodes.some((n) => n.role === 'master' && n.form
 // The stream includes neither volumes nor backups, so poll for them.
 const useRefresh = (milliseconds) => [useCluster().alerts, useTick(milliseconds)];
 
-function Protection({ volume: { disk, old, read_only: readOnly }, backups }) {
+function Protection({ volume: { disk, old, unsaved, read_only: readOnly }, backups }) {
   if (readOnly) return 'read-only, from the project, in no volume backup';
+  if (unsaved) return html`<${State} value="old copy with unsaved writes" tone="warn" />`;
   if (old) return 'old copy, not used';
   const copies = disk?.copies.map((c) => c.node).join(', ');
   const verdict = (b) => (b.severity === 'info' ? html`<${Note} text=${b.summary} />` : b.summary && html`
@@ -189,10 +190,17 @@ function Detail({ id }) {
   const { data, error, reload } = useLoad((list.data || list.error) && pathOf(id), [state, useTick(60000)]);
   const [outcome, report] = useOutcome();
   const files = data?.copies.filter((c) => !c.disk);
+  const written = { title: 'Last write', cell: (c) => c.written && html`<${Time} value=${c.written} />` };
   const columns = [
     { title: 'Node', cell: (c) => html`<${NodeLink} name=${c.node_name} />${c.old && html`<small>old copy, not used</small>`}` },
     { title: 'Name', cell: (c) => html`<span class="mono">${c.name}</span>` },
+    written,
     { title: 'Size', class: 'tight', cell: (c) => bytes(c.bytes) },
+  ];
+  const choices = [
+    { title: 'Version', cell: (c) => (c.node ? c.place : c.source) },
+    written,
+    { title: 'Command', cell: (c) => html`<code>${c.command}</code>` },
   ];
   const done = (text) => { report(text); reload(); };
   const actions = data?.data && may('apps:write', data.data.app) && html`<${Actions} id=${id} volume=${data} done=${done} />`;
@@ -201,6 +209,10 @@ function Detail({ id }) {
       ${outcome}
       <${Problem} error=${error} />
       ${!data && !error && html`<${Loading} />`}
+      ${data?.choices && html`
+        <${Section} title="No current data on a running node">
+          <${Table} caption="Choices, best first" columns=${choices} rows=${data.choices} rowKey=${(c) => c.command} />
+        <//>`}
       ${data?.disk && html`<${Disk} id=${id} volume=${data} done=${done} />`}
       ${files?.length > 0 && html`<${Section} title="Files"><${Table} caption="Files" columns=${columns} rows=${files} rowKey=${(c) => c.node} /><//>`}
     <//>`;
