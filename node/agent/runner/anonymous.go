@@ -336,13 +336,13 @@ func (w *Runner) inherit(ctx context.Context, i workload.Instance, spec *podman.
 		_, ok := e.dirs[v.Name]
 		return !ok
 	})
+	fresh = e.withUndeclared(fresh)
 	if err := e.run(ctx, fresh); err != nil {
 		return err
 	}
 	if len(kept)+len(e.enclosed) == 0 {
 		return nil
 	}
-	fresh = e.withUndeclared(fresh)
 	isAnonymous := func(m podman.Mount) bool { return m.Type == podman.MountVolume && m.Source == "" }
 	spec.Mounts = slices.DeleteFunc(spec.Mounts, isAnonymous)
 	for _, m := range fresh {
@@ -371,6 +371,7 @@ func (e *enclosure) withUndeclared(mounts []podman.Mount) []podman.Mount {
 			mounts = append(mounts, podman.Mount{Type: podman.MountVolume, Target: target})
 		}
 	}
+	slices.SortFunc(mounts, func(a, b podman.Mount) int { return strings.Compare(a.Target, b.Target) })
 	return mounts
 }
 

@@ -40,14 +40,14 @@ func (s *server) checkKeepsData(app workload.App) error {
 
 // isHarmless reports whether the node of a parting confirms that the service loses no files.
 func (s *server) isHarmless(ctx context.Context, edit inventory.Edit, p inventory.Parting) bool {
-	if p.EvenIfBlank || p.Version.Lost {
-		return false
-	}
-	node := transfer.On(s.Host, p.Version.Node)
-	if p.Replacement != nil {
-		if found, err := node.HasFiles(ctx, transfer.PlaceOf(edit.After, *p.Replacement)); err == nil && found {
+	if p.Replacement != nil && s.reachable(p.ReplacementNode) {
+		found, err := transfer.On(s.Host, p.ReplacementNode).HasFiles(ctx, transfer.PlaceOf(edit.After, *p.Replacement))
+		if err == nil && found {
 			return true
 		}
+	}
+	if p.EvenIfBlank || p.Version.Lost {
+		return false
 	}
 	if _, onDisk := s.disks.Of(p.Piece.Key); onDisk || p.Piece.Target != "" {
 		return false
@@ -56,7 +56,7 @@ func (s *server) isHarmless(ctx context.Context, edit inventory.Edit, p inventor
 	if slices.ContainsFunc(edit.Before.Data(), func(d workload.Data) bool { return d.Key == p.Piece.Key }) {
 		owner = edit.Before
 	}
-	found, err := node.HasFiles(ctx, transfer.PlaceOf(owner, p.Piece.Data))
+	found, err := transfer.On(s.Host, p.Version.Node).HasFiles(ctx, transfer.PlaceOf(owner, p.Piece.Data))
 	return err == nil && !found
 }
 

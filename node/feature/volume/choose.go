@@ -52,15 +52,21 @@ func checkNewest(p inventory.Piece, chosen inventory.Version) error {
 	for _, v := range newer {
 		names = append(names, v.Describe())
 	}
-	problem := strings.Join(names, " and ") + " may be newer than " + chosen.Describe()
-	if chosen.Blank || chosen.Source == inventory.Empty {
-		problem = p.Ref() + " would start empty, without " + strings.Join(names, " and ")
-	}
+	others := strings.Join(names, " and ")
 	command := p.Command(newer[0])
 	if newer[0].Source == inventory.Live && len(p.Current()) == 1 {
 		command = "piccolo volume move " + p.Ref() + " NODE"
 	}
-	return api.Conflictf("%s", problem).WithHint("run `%s` to use the newest version, or add --ignore-newer", command)
+	hint := "run `" + command + "` instead, or add --ignore-newer"
+	olderByTheClocks := !newer[0].Written.IsZero() && newer[0].Written.Before(chosen.Written)
+	switch {
+	case chosen.Blank || chosen.Source == inventory.Empty:
+		return api.Conflictf("%s would start empty, without %s", p.Ref(), others).WithHint("%s", hint)
+	case olderByTheClocks:
+		return api.Conflictf("%s may have writes that %s lacks", others, chosen.Describe()).
+			WithHint("add --ignore-newer if those times are right: the files are kept")
+	}
+	return api.Conflictf("%s may be newer than %s", others, chosen.Describe()).WithHint("%s", hint)
 }
 
 // checkNewestOn is checkNewest for the files that a node has of some plain volumes, which may be none.

@@ -67,7 +67,11 @@ func (s *server) takeOver(ctx context.Context, _ auth.Principal, r TakeoverReque
 		return disk.Takeover{}, err
 	}
 	app, name, _ := strings.Cut(r.Volume, "/")
-	copies := s.surveyDisk(ctx, workload.Data{App: app, Name: name}, d)
+	data := workload.Data{App: app, Name: name}
+	if v, err := s.places.Find(r.Volume); err == nil {
+		data = v.Data
+	}
+	copies := s.surveyDisk(ctx, data, d)
 	if chosen, usable := copies.On(to.ID); usable && !r.IgnoreNewer {
 		if err := checkNewest(copies, chosen); err != nil {
 			return disk.Takeover{}, err

@@ -394,6 +394,8 @@ func (s *server) exportProtected(ctx context.Context, v place.Volume, r ExportRe
 	if err := image.Export(ctx, v.Name, r.To); err != nil {
 		return err
 	}
-	_ = s.disks.MarkSaved(ctx, d, r.Snapshot) // otherwise its alert stays
+	if len(d.Volumes) == 1 {
+		_ = s.disks.MarkSaved(ctx, d, r.Snapshot) // otherwise its alert stays
+	}
 	return nil
 }

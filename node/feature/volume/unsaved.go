@@ -27,7 +27,8 @@ func (s *server) unsavedAlerts() (list []workload.Alert) {
 	versions := s.places.Inventory()
 	for _, v := range s.places.All() {
 		p := versions.Piece(v.Data)
-		if !v.TiedToNode() || inventory.Choose(p).Waits() { // the waiting service names them
+		waits := inventory.Choose(p).Waits() // the service's reason names the versions
+		if !v.TiedToNode() || p.Kind != inventory.Single || waits {
 			continue
 		}
 		for _, old := range p.Where(func(v inventory.Version) bool { return v.Unsaved && !v.Lost }) {
@@ -39,7 +40,11 @@ func (s *server) unsavedAlerts() (list []workload.Alert) {
 	for _, r := range s.disks.All() {
 		for _, old := range s.disks.Unsaved(r) {
 			ref := r.App + "/" + r.Volumes[0].Name
-			add(ref, old.Node.Name, "a snapshot", "export "+ref+" FILE --snapshot "+old.Snapshot,
+			exported := ref
+			if len(r.Volumes) > 1 { // the snapshot has them all
+				exported = r.App + "/VOLUME"
+			}
+			add(ref, old.Node.Name, "a snapshot", "export "+exported+" FILE --snapshot "+old.Snapshot,
 				"restore "+ref+" --snapshot "+old.Snapshot, "snapshot "+ref+" "+old.Snapshot+" --rm")
 		}
 	}

@@ -83,7 +83,7 @@ func (m *Manager) SetReplicas(ctx context.Context, app string, c Change, service
 		r.Replicas = map[string]int{}
 		maps.Copy(r.Replicas, s.Record.Replicas)
 		r.Replicas[service] = n
-		return firstError(s.App.WithReplicas(r.Replicas), m.withinLimits, m.checkNetworkCapacity, m.Hooks.admit)
+		return firstError(s.App.WithReplicas(r.Replicas), m.withinLimits, m.checkNetworkCapacity)
 	})
 }
 

@@ -39,9 +39,9 @@ func Choose(p Piece) Decision {
 	removed := p.Where(func(v Version) bool { return v.Removed })
 	inUse := slices.ContainsFunc(usable, func(v Version) bool { return len(v.users) > 0 })
 	switch {
-	case p.Kind == Floating:
+	case p.Kind == Floating && !p.Located:
 		return Decision{Action: Anywhere}
-	case p.Kind == Single && len(usable) > 1 && !inUse:
+	case p.Kind == Single && !p.Disposable && len(usable) > 1 && !inUse:
 		return Decision{AskWhich, usable}
 	case len(usable) > 0:
 		return Decision{Use, usable}
@@ -161,7 +161,7 @@ func (v Version) Describe() string {
 func (p Piece) WhyWait(d Decision, restore string) string {
 	var before, after []string
 	for _, c := range p.Alternatives() {
-		if c.Node == "" || p.Kind != Single {
+		if c.Node == "" || !p.canBeMoved() {
 			continue
 		}
 		option := fmt.Sprintf("use %s with `%s`", c.Describe(), c.Command)
@@ -192,11 +192,14 @@ func (p Piece) WhyWait(d Decision, restore string) string {
 		before = append(before, restore)
 	}
 	empty := workload.StartEmptyHint(p.App)
-	if others := p.Where(func(v Version) bool { return v.Source == Old }); len(others) > 0 && p.Kind != Single {
+	if others := p.Where(func(v Version) bool { return v.Source == Old }); len(others) > 0 && !p.canBeMoved() {
 		empty += ", which would use a different volume of that name on " + places(others)
 	}
 	return fmt.Sprintf("%s was on %s: %s", subject, node, orList(append(slices.Concat(before, after), empty)))
 }
+
+// canBeMoved reports whether a Location can name the piece's one live version.
+func (p Piece) canBeMoved() bool { return p.Kind == Single || p.Located }
 
 func places(versions []Version) string {
 	var names []string

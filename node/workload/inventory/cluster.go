@@ -23,9 +23,9 @@ type Node struct {
 
 // Location is the outcome of a choice among the versions of a piece. It names nodes by their IDs.
 type Location struct {
-	// Node has the live version. Old lists the nodes with old versions, and Unsaved those of them that were not copied.
-	Node         string
-	Old, Unsaved []string
+	// Node has the live version. Old lists the nodes with old versions, and Saved those whose writes exist elsewhere.
+	Node       string
+	Old, Saved []string
 }
 
 // Cluster holds the facts from which the versions are derived. It is not safe for concurrent use.
@@ -46,7 +46,8 @@ type holding struct {
 	node *Node
 	// stored means that the node is known to have files.
 	stored bool
-	users  []*workload.Instance
+	// users lists the instances that mount those files, and diskUsers those that mount a protected disk instead.
+	users, diskUsers []*workload.Instance
 }
 
 func (c *Cluster) index() {
@@ -72,8 +73,12 @@ func (c *Cluster) index() {
 			for _, m := range i.Spec.Mounts {
 				key := m.DataKey(i.App, i.Volumes)
 				waitsForPath := m.Type == workload.MountBind && i.DataOn != "" && !node.hasCreated(i)
-				if key != "" && !waitsForPath {
-					h := of(key)
+				if key == "" || waitsForPath {
+					continue
+				}
+				if h := of(key); i.Homes[m.Source].Dir != "" {
+					h.diskUsers = append(h.diskUsers, i)
+				} else {
 					h.users = append(h.users, i)
 				}
 			}
@@ -117,6 +122,7 @@ func (c *Cluster) Piece(app *workload.App, d workload.Data) Piece {
 		c.index()
 	}
 	p := Piece{Data: d, Kind: KindOf(app, d)}
+	p.Disposable = p.Kind == Floating || isDisposable(app, d)
 	if l, located := c.Location(d.Key); located {
 		p.Located = true
 		p.Versions = c.locatedVersions(p, l)
@@ -149,12 +155,13 @@ func (c *Cluster) locatedVersions(p Piece, l Location) []Version {
 		}
 		// Nodes report all their volumes, but no host paths.
 		hasFiles := h.stored || recorded && p.Path != ""
+		onFileServer := p.Path != "" && node.Shares.Locate(p.Path) != "" // those are the live files
 		if node.ID == l.Node {
-			versions[0].users = h.users
-		} else if hasFiles {
+			versions[0].users = slices.Concat(h.users, h.diskUsers)
+		} else if hasFiles && !onFileServer {
 			old := node.version(Old)
 			old.users = h.users
-			old.Unsaved = p.Kind == Single && (!recorded || slices.Contains(l.Unsaved, node.ID))
+			old.Unsaved = !p.Disposable && !slices.Contains(l.Saved, node.ID)
 			versions = append(versions, old)
 		}
 	}
@@ -177,17 +184,22 @@ func (c *Cluster) reportedVersions(p Piece) (versions []Version) {
 		}
 	}
 
+	wasRemoved := len(versions) > 0
 	for _, h := range holdings {
+		// A board that joins again has no recorded paths, so this node had the path before the removal.
+		predatesRemoval := slices.Contains(superseded, h.node.ID) || wasRemoved && p.Path != "" && p.Kind == Single
 		source := Live
 		switch {
 		case len(h.users) > 0:
-		case inUse && p.Kind == Single, slices.Contains(superseded, h.node.ID):
+		case !h.stored:
+			continue
+		case inUse && p.Kind == Single, predatesRemoval:
 			source = Old
 		case inUse:
 			source = Spare
 		}
 		v := h.version(source)
-		v.Unsaved = source == Old && p.Kind == Single
+		v.Unsaved = source == Old && !p.Disposable
 		versions = append(versions, v)
 	}
 	return versions

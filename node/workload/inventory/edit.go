@@ -27,8 +27,9 @@ type Parting struct {
 	Version Version
 	// Problem and Hint are for the user.
 	Problem, Hint string
-	// Replacement, if set, is mounted instead. The edit is harmless if that already has files on the version's node.
-	Replacement *workload.Data
+	// Replacement, if set, is mounted instead. The edit is harmless if ReplacementNode already has files of it.
+	Replacement     *workload.Data
+	ReplacementNode string
 	// EvenIfBlank means that the edit is harmful although the version has no files yet.
 	EvenIfBlank bool
 }
@@ -152,15 +153,20 @@ func (k *checker) reaches(s *workload.Service, p Piece, v Version) bool {
 // checkPlacement finds placement rules that newly exclude the node of a piece.
 func (k *checker) checkPlacement(s, was *workload.Service, p Piece) {
 	protected := p.Protection.Copies != nil
-	runsNowhere := s.Mode != workload.ModeGlobal && s.Replicas == 0
-	if s.Mode == workload.ModeGlobal || runsNowhere || protected && was == nil {
+	mayLeavePath := p.Disposable && p.Path != "" && !p.Located && s.Placement.Node != ""
+	if s.Mode == workload.ModeGlobal || mayLeavePath || protected && was == nil {
 		return
 	}
 	// The scheduler lets a service follow a Location despite its pin, which is often only where it was first deployed.
 	rules := *s
+	var formerRules workload.Service
+	if was != nil {
+		formerRules = *was
+	}
 	hasNewPin := was != nil && was.Placement.Node != s.Placement.Node
 	if p.Located && !hasNewPin {
 		rules.Placement.Node = ""
+		formerRules.Placement.Node = ""
 	}
 
 	needed := k.versionsOf(was, p)
@@ -177,22 +183,34 @@ func (k *checker) checkPlacement(s, was *workload.Service, p Piece) {
 	}
 	for _, v := range needed {
 		why := k.Forbids(&rules, k.node(v.Node).Node)
-		acceptedBefore := was != nil && k.Forbids(was, k.node(v.Node).Node) == why
+		acceptedBefore := was != nil && k.Forbids(&formerRules, k.node(v.Node).Node) == why
 		if k.reaches(&rules, p, v) || acceptedBefore {
 			continue
-		}
-		command := "piccolo volume move " + p.Ref() + " NODE"
-		if p.Target != "" {
-			command = "piccolo volume move " + AnyVolume + " NODE"
-		} else if v.unconfirmed {
-			command += " --no-copy"
 		}
 		k.add(Parting{
 			Piece: p, Version: v, EvenIfBlank: p.Path == "" && p.Target == "" || p.Located,
 			Problem: fmt.Sprintf("%s cannot move: %s is on %s, which %s", s.Name, p.subject(), v.Place, why),
-			Hint:    "first run `" + command + "`, while the deployed service is allowed on both nodes",
+			Hint:    k.moveHint(p, v),
 		})
 	}
+}
+
+// moveHint says how to bring a piece to the node that an edit asks for.
+func (k *checker) moveHint(p Piece, v Version) string {
+	name := p.Ref()
+	if p.Target != "" {
+		name = AnyVolume
+	}
+	isMounted := slices.ContainsFunc(k.had, func(d workload.Data) bool { return d.Key == p.Key })
+	switch {
+	case v.Lost:
+		return "bring " + v.Place + " back, or see `piccolo volume show " + name + "` for other versions of the data"
+	case !isMounted && p.Target == "":
+		return "deploy it on " + v.Place + " first, and then run `piccolo volume move " + name + " NODE`"
+	case v.unconfirmed:
+		return "first run `piccolo volume move " + name + " NODE --no-copy`, while the service is allowed on both nodes"
+	}
+	return "first run `piccolo volume move " + name + " NODE`, while the service is allowed on both nodes"
 }
 
 // checkScale finds a piece that only one of a service's new instances would have.
@@ -295,7 +313,9 @@ func (k *checker) checkMounts(s, was *workload.Service) {
 		}
 		key := old.DataKey(k.Before.Name, k.Before.Volumes)
 		at := slices.IndexFunc(k.had, func(d workload.Data) bool { return d.Key == key })
-		stillMounted := slices.ContainsFunc(k.has, func(d workload.Data) bool { return d.Key == key })
+		stillMounted := slices.ContainsFunc(k.has, func(d workload.Data) bool {
+			return d.Key == key && slices.Contains(d.Services, s.Name)
+		})
 		if at < 0 || stillMounted {
 			continue
 		}
@@ -324,10 +344,13 @@ func (k *checker) addReplacement(s *workload.Service, p Piece, now workload.Moun
 		if d.Source() != now.Source {
 			continue
 		}
-		if next := k.Piece(&k.After, d); next.Kind == Foreign || len(filled(next)) > 0 {
+		next := k.Piece(&k.After, d)
+		existing := filled(next)
+		if next.Kind == Foreign || len(existing) > 0 && (d.Protection.Copies != nil || staysInUse(next, existing[0])) {
 			return
 		}
 		parting.Replacement = &k.has[n]
+		parting.ReplacementNode = slices.Concat(existing, versions)[0].Node
 	}
 	k.add(parting)
 }
@@ -346,7 +369,7 @@ func (k *checker) checkAnonymous(s, was *workload.Service) {
 		switch {
 		case s.Name != was.Name:
 			hint = "keep the name " + was.Name
-		case s.Mode != workload.ModeGlobal && s.Replicas == 0 && s.Autoscale == nil:
+		case s.Mode != workload.ModeGlobal && s.Replicas == 0 && !s.ScaledByRules():
 			hint = "run `piccolo app stop " + p.Ref() + "` instead"
 		case replaced && now.HoldsData() && !isCopied:
 			k.addReplacement(s, p, now, "to keep it, run `piccolo volume export "+AnyVolume+" FILE` now, "+

@@ -105,19 +105,20 @@ func TestVersionsAndWhatAServiceStartsOn(t *testing.T) {
 		{"scaled down", nil, func(w *world, a workload.App) { w.store("a", "b"); w.run(a, "db", "b") }, "a:old! b:live", Use},
 		{"a former replica", replicated, func(w *world, a workload.App) { w.store("a", "b"); w.run(a, "db", "b") }, "a:spare b:live", Use},
 		{"on a removed board", nil, func(w *world, _ workload.App) { w.remove() }, "x:live", AskRemoved},
+		{"scaled down, and then removed", nil, func(w *world, _ workload.App) { w.store("b"); w.remove("b") }, "x:live b:old!", AskRemoved},
 		{"in use despite a removal", nil, func(w *world, a workload.App) { w.remove(); w.run(a, "db", "b") }, "b:live", Use},
 		{"moved", nil, func(w *world, _ workload.App) {
 			w.store("a", "b")
-			w.location = &Location{Node: "b", Old: []string{"a"}}
+			w.location = &Location{Node: "b", Old: []string{"a"}, Saved: []string{"a"}}
 		}, "b:live a:old", Use},
-		{"restored while its board was lost", nil, func(w *world, _ workload.App) {
+		{"restored while its board was lost, or moved by 1.0", nil, func(w *world, _ workload.App) {
 			w.store("a", "b")
-			w.location = &Location{Node: "b", Old: []string{"a"}, Unsaved: []string{"a"}}
+			w.location = &Location{Node: "b", Old: []string{"a"}}
 		}, "b:live a:old!", Use},
 		{"moved to a board that has joined again", nil, func(w *world, _ workload.App) {
 			w.store("a", "c")
 			w.remove()
-			w.location = &Location{Node: "x", Old: []string{"a"}}
+			w.location = &Location{Node: "x", Old: []string{"a"}, Saved: []string{"a"}}
 		}, "x:live a:old c:old!", AskRemoved},
 	}
 	for _, test := range tests {
@@ -176,7 +177,7 @@ func TestWaitingServiceNamesItsChoicesBestFirst(t *testing.T) {
 	app, w := shop(named), newWorld()
 	w.store("a", "c")
 	w.remove()
-	w.location = &Location{Node: "x", Old: []string{"a"}}
+	w.location = &Location{Node: "x", Old: []string{"a"}, Saved: []string{"a"}}
 	p := w.Piece(&app, app.Data()[0])
 	want := "its volume shop/data was on removed node x: " +
 		"use the files on c with `piccolo volume move shop/data c --no-copy`, " +
@@ -227,6 +228,7 @@ func TestEditsThatPartAServiceFromItsData(t *testing.T) {
 		"nothing":                   {},
 		"a pin to its node":         {edits: []edit{pin("a")}},
 		"a pin elsewhere":           {[]edit{pin("b")}, all, "is on a, which is not b"},
+		"no replica and a pin":      {[]edit{scale(0), pin("b")}, all, "is on a, which is not b"},
 		"a rename and a pin":        {[]edit{rename, pin("b")}, all, "is on a, which is not b"},
 		"two replicas":              {[]edit{scale(2)}, all, "cannot run several instances"},
 		"two pinned replicas":       {[]edit{scale(2), pin("a")}, all, "cannot run several instances"},

@@ -92,13 +92,30 @@ func KindOf(app *workload.App, d workload.Data) Kind {
 }
 
 func hasSeveralInstances(s *workload.Service) bool {
-	return s.Replicas > 1 || s.Mode == workload.ModeGlobal || s.Autoscale != nil
+	return s.Replicas > 1 || s.Mode == workload.ModeGlobal || s.ScaledByRules()
+}
+
+// isDisposable reports whether every service that mounts some data has declared that path disposable.
+func isDisposable(app *workload.App, d workload.Data) bool {
+	for _, name := range d.Services {
+		s := app.Service(name)
+		if s == nil {
+			return false
+		}
+		needs := func(m workload.Mount) bool { return m.Source == d.Source() && !slices.Contains(s.Disposable, m.Target) }
+		if slices.ContainsFunc(s.Spec.Mounts, needs) {
+			return false
+		}
+	}
+	return len(d.Services) > 0
 }
 
 // Piece is some data with all its versions.
 type Piece struct {
 	workload.Data
 	Kind Kind
+	// Disposable means that the user does not care about the writes in its old versions.
+	Disposable bool
 	// Target is the path in the container of an anonymous volume.
 	Target string
 	// Located means that a Location names the live version.

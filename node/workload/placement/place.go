@@ -366,7 +366,8 @@ func (p *planner) homes(q request) []home {
 			continue
 		}
 		for _, it := range q.slot.items {
-			if slices.Contains(it.Spec.HomeVolumes(it.Volumes), v) {
+			isSame := func(key string) bool { return workload.VolumeName(it.App, key, it.Volumes[key]) == h.name }
+			if slices.ContainsFunc(it.Spec.HomeVolumes(it.Volumes), isSame) {
 				h.boards[it.board] = true
 			}
 		}

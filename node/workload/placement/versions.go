@@ -45,8 +45,9 @@ func (p *planner) versions() *inventory.Cluster {
 	return p.inventory
 }
 
-// pieceOf returns the data that the requested instance mounts from a source.
-func (p *planner) pieceOf(q request, source string) (inventory.Piece, bool) {
+// pieceOf returns the data that the requested instance mounts from a source. It has no versions if that is
+// no data.
+func (p *planner) pieceOf(q request, source string) inventory.Piece {
 	s := q.slot.service
 	revision := &s.app.def
 	if q.def == s.good {
@@ -54,10 +55,10 @@ func (p *planner) pieceOf(q request, source string) (inventory.Piece, bool) {
 	}
 	for _, d := range revision.Data() {
 		if d.Source() == source {
-			return p.versions().Piece(revision, d), true
+			return p.versions().Piece(revision, d)
 		}
 	}
-	return inventory.Piece{}, false
+	return inventory.Piece{}
 }
 
 // choose asks the inventory what the requested instance may start on. It returns a reason if the instance must wait.
@@ -76,7 +77,7 @@ func (p *planner) choose(q request, piece inventory.Piece) (wait string) {
 // findVolume completes the home of a named volume that the requested slot does not have yet. Another instance of the
 // service keeps its own volume, unless that is external.
 func (p *planner) findVolume(q request, source string, h *home) {
-	piece, _ := p.pieceOf(q, source)
+	piece := p.pieceOf(q, source)
 	taken := func(b *board) bool { return !h.external && q.slot.service.count[b.index] > 0 }
 	for b := range p.volumes[h.name] { // it also has the volumes that this schedule creates
 		if v, _ := piece.On(b.Node.ID); v.Source != inventory.Old && !taken(b) {
@@ -101,13 +102,14 @@ func (p *planner) awaitsChoice(q request, homes []home) string {
 		return ""
 	}
 
-	// A path of a removed node is no reason to wait here. The user may copy it to the next node, which checks for it.
+	// The user may copy a removed node's path to the next node, which checks for it. That must not find an old copy.
 	for _, path := range q.def.Spec.WrittenPaths() {
-		piece, found := p.pieceOf(q, path)
-		if found && inventory.Choose(piece).Action == inventory.AskWhich {
-			if wait := p.choose(q, piece); wait != "" {
-				return wait
-			}
+		piece := p.pieceOf(q, path)
+		if !slices.ContainsFunc(piece.Versions, func(v inventory.Version) bool { return !v.Removed }) {
+			continue
+		}
+		if wait := p.choose(q, piece); wait != "" {
+			return wait
 		}
 	}
 	if len(p.Left) == 0 || p.homeOfAnonymous(s).Node != "" {

@@ -50,8 +50,8 @@ type Location struct {
 	// Node is the ID of the node. Old lists the nodes that may have an older or incomplete copy.
 	Node string   `json:"node"`
 	Old  []string `json:"old,omitempty"`
-	// Unsaved lists those of them whose files were not copied to Node, and may have writes that it lacks.
-	Unsaved []string `json:"unsaved,omitempty"`
+	// Saved lists those of them whose files were copied or exported. The others may have writes that exist nowhere else.
+	Saved []string `json:"saved,omitempty"`
 	// Boards lists the names of the nodes that have had files of a bind mount. A board that joins again has a new ID,
 	// and does not report host paths.
 	Boards []string `json:"boards,omitempty"`
@@ -285,13 +285,15 @@ func (s *Service) set(ctx context.Context, writes []records.Write, c choice, dat
 
 // locationAfter returns the Location of a piece after a choice. before is zero if it had none.
 func (s *Service) locationAfter(c choice, before Location, p inventory.Piece) Location {
-	l := Location{Key: p.Key, Path: p.Path, Node: c.node, Old: []string{c.next}}
-	l.Old = append(l.Old, before.Old...)
-	l.Boards = slices.Clone(before.Boards)
+	l := Location{Key: p.Key, Path: p.Path, Node: c.node, Boards: slices.Clone(before.Boards)}
+	l.Old = append(slices.Clone(before.Old), c.next)
+	l.Saved = append(slices.Clone(before.Saved), c.next)
 	for _, v := range p.Versions {
 		l.Old = append(l.Old, v.Node)
-		if v.Unsaved || v.Source == inventory.Live && !c.copied {
-			l.Unsaved = append(l.Unsaved, v.Node)
+		l.Saved = slices.DeleteFunc(l.Saved, func(id string) bool { return id == v.Node })
+		passedOver := v.Source != inventory.Old && !c.copied
+		if !v.Unsaved && !passedOver {
+			l.Saved = append(l.Saved, v.Node)
 		}
 		l.addBoard(v.Place)
 	}
@@ -303,7 +305,7 @@ func (s *Service) locationAfter(c choice, before Location, p inventory.Piece) Lo
 		return slices.Compact(slices.Sorted(slices.Values(ids)))
 	}
 	l.Old = otherMembers(l.Old)
-	l.Unsaved = otherMembers(l.Unsaved)
+	l.Saved = otherMembers(l.Saved)
 	return l
 }
 
@@ -366,7 +368,7 @@ func (s *Service) Forget(ctx context.Context, key, node string) error {
 
 	isNode := func(id string) bool { return id == node }
 	l.Old = slices.DeleteFunc(slices.Clone(l.Old), isNode)
-	l.Unsaved = slices.DeleteFunc(slices.Clone(l.Unsaved), isNode)
+	l.Saved = slices.DeleteFunc(slices.Clone(l.Saved), isNode)
 	locatedByReports := func() bool { return l.Path == "" && len(otherCopies()) == 0 }
 	wasLastCopy := l.Node == node && !slices.ContainsFunc(l.Old, s.isMember)
 	if wasLastCopy || len(l.Old) == 0 && locatedByReports() {

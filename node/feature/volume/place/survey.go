@@ -27,12 +27,16 @@ func (s *Service) Survey(ctx context.Context, v Volume, also ...string) inventor
 	defer cancel()
 	list := s.Inventory()
 	p := list.Piece(v.Data)
-	known := len(p.Versions)
+	// If one of these nodes does not answer, it still counts as having files.
+	likely := inventory.Nodes(p.Versions)
 	for _, n := range list.Nodes {
 		_, listed := p.On(n.ID)
 		if !listed && !n.Lost && (s.mayHaveReturned(p, n) || slices.Contains(also, n.ID)) {
-			found := inventory.Version{Source: inventory.Old, Node: n.ID, Place: n.Name, Unsaved: p.Kind == inventory.Single}
+			found := inventory.Version{Source: inventory.Old, Node: n.ID, Place: n.Name, Unsaved: !p.Disposable}
 			p.Versions = append(p.Versions, found)
+			if s.hadFiles(p, n) {
+				likely = append(likely, n.ID)
+			}
 		}
 	}
 
@@ -45,9 +49,8 @@ func (s *Service) Survey(ctx context.Context, v Volume, also ...string) inventor
 		wg.Go(func() {
 			node := transfer.On(s.h, version.Node)
 			found, err := node.HasFiles(ctx, v.Place) // it answers even if the files take long to measure
-			isKnown := at < known
 			if !found {
-				version.Blank = err == nil || !isKnown
+				version.Blank = err == nil || !slices.Contains(likely, version.Node)
 				return
 			}
 			if u, err := node.Stat(ctx, v.Place); err == nil {
@@ -68,15 +71,21 @@ func (s *Service) Survey(ctx context.Context, v Volume, also ...string) inventor
 // mayHaveReturned reports whether files that a node has in the place of a piece would be a version of it. Any board may
 // have unrelated files at a host path, so that needs a sign: the board's name, or a path that only this app uses.
 func (s *Service) mayHaveReturned(p inventory.Piece, n inventory.Node) bool {
-	if p.Path == "" {
+	if p.Kind != inventory.Single || p.Path == "" {
 		return p.Kind == inventory.Single
 	}
+	if n.Shares.Locate(p.Path) != "" { // a file server has only one version
+		return false
+	}
+	isMissing := slices.ContainsFunc(p.Versions, func(v inventory.Version) bool { return v.Removed })
+	return isMissing && workload.IsOwnPath(p.App, p.Path) || s.hadFiles(p, n)
+}
+
+// hadFiles reports whether a node of that name has had a version of the piece.
+func (s *Service) hadFiles(p inventory.Piece, n inventory.Node) bool {
 	l, _ := s.Location(p.Key) // zero if it has none
-	removed := p.Where(func(v inventory.Version) bool { return v.Removed })
-	sameName := func(v inventory.Version) bool { return v.Place == n.Name }
-	isSought := len(removed) > 0 && workload.IsOwnPath(p.App, p.Path)
-	hadFiles := slices.ContainsFunc(removed, sameName) || slices.Contains(l.Boards, n.Name)
-	return p.Kind == inventory.Single && (isSought || hadFiles)
+	wasRemoved := func(v inventory.Version) bool { return v.Removed && v.Place == n.Name }
+	return slices.Contains(l.Boards, n.Name) || slices.ContainsFunc(p.Versions, wasRemoved)
 }
 
 // search is the question whether a node has the host path with a key.

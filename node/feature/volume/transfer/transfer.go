@@ -130,9 +130,12 @@ func (n Node) Exists(ctx context.Context, p Place) (bool, error) {
 	return r.Usage.Exists, err
 }
 
-// HasFiles reports whether the node has a place that is not an empty directory. It reads no directory completely.
+// HasFiles reports whether the node has a place that is not an empty directory.
 func (n Node) HasFiles(ctx context.Context, p Place) (bool, error) {
 	r, err := n.run(ctx, job{Do: doExists, Place: p}, nil, nil)
+	if fromFormat5 := r.Usage.Exists && r.Usage.Inode == 0; fromFormat5 { // it reports Empty only when it measures
+		r.Usage, err = n.Stat(ctx, p)
+	}
 	return r.Usage.Exists && !r.Usage.Empty, err
 }
 
