@@ -35,7 +35,8 @@ func (m *Manager) dataNotes(app workload.App) (notes []string) {
 					"they are kept, and `piccolo volume ls %s` lists them for `volume export` and `volume import`",
 					s.Name, now.Target, app.Name))
 			}
-			if was := replacedData(before, app, s.Name, now); was != "" {
+			fromProject := workload.IsOwnPath(app.Name, now.Source) // it gets the project's files, or converted ones
+			if was := replacedData(before, app, s.Name, now); was != "" && !fromProject {
 				note := fmt.Sprintf("service %s mounts %s instead of %s at %s, "+
 					"and starts empty unless that already has files: "+
 					"the old data is kept, and `piccolo app rollback %s` returns to it",

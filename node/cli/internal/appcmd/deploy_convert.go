@@ -76,11 +76,21 @@ func (a *Commands) prepareConversion(ctx context.Context, conn *client.HTTP, rea
 	return err
 }
 
-// beforeCopy returns the project for a dry run. The masters refuse to protect a path that its node does not have yet.
+// beforeCopy returns the project for a dry run. The masters refuse to protect a path that its node does not have yet,
+// or to mount it in the place of data.
 func beforeCopy(read compose.Result) compose.Result {
 	read.App = read.App.Clone()
 	for _, path := range read.Conversions {
-		delete(read.App.Protections, workload.OwnPath(read.App.Name, path.Name))
+		own := workload.OwnPath(read.App.Name, path.Name)
+		delete(read.App.Protections, own)
+		for n := range read.App.Services {
+			s := &read.App.Services[n]
+			for _, m := range s.Spec.Mounts {
+				if workload.PathWithin(m.Source, own) {
+					s.Disposable = append(s.Disposable, m.Target)
+				}
+			}
+		}
 	}
 	return read
 }

@@ -61,9 +61,9 @@ func (s *Service) provision(ctx context.Context, w records.Writer) time.Duration
 			if r, ok := s.Of(d.Key); ok && r.App == app.Name && r.Verified(s.clusterEpoch()) {
 				p.try(app, r.App+"/"+d.Name, "convert", func() error { return p.convert(r, app, d) })
 				p.watchFill(r, app, d)
-				p.try(app, r.App+"/"+d.Name, "rename", func() error { return p.rename(r, app, d) })
 			}
 		}
+		p.followNames(app)
 	}
 
 	for _, r := range s.All() {
@@ -87,25 +87,6 @@ func (s *Service) provision(ctx context.Context, w records.Writer) time.Duration
 		s.h.Changed()
 	}
 	return p.again
-}
-
-// rename gives a volume the name that its app has for it now. A volume keeps its Podman name if only its key in the
-// Compose file changes.
-func (p *pass) rename(r Record, app workload.App, d workload.Data) error {
-	v, _ := r.Volume(d.Key)
-	sameName := func(o Volume) bool { return o.Name == d.Name }
-	if d.Volume == "" || slices.ContainsFunc(r.Volumes, sameName) {
-		return nil
-	}
-	if old, declared := app.Volumes[v.Name]; declared && workload.VolumeName(app.Name, v.Name, old) == v.Key {
-		return nil
-	}
-	return p.edit(r.ID, func(r *Record) {
-		if v, onDisk := r.Volume(d.Key); onDisk {
-			v.Name = d.Name
-			r.setVolume(v)
-		}
-	})
 }
 
 // currentSetbacks returns a map that must not be modified.
