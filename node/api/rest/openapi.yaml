@@ -331,6 +331,23 @@ paths:
       summary: Compare a project path with the nodes' files
       tags: [apps]
       x-permission: apps:write
+  /api/v1/apps/{app}/paths/{name}/conversion:
+    post:
+      description: Copies a host path with an app's data to /srv/piccolo-apps/APP/NAME on each node that has it, for the next deploy to mount. Its services must be stopped. The host path does not change. It requires an administrator.
+      operationId: convertAppPath
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {in: path, name: name, required: true, schema: {type: string}}
+        - {description: '`dry_run` only checks that the nodes have the files, and room for their copy.', in: query, name: dry_run, schema: {type: boolean}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/ConvertRequest'}}}
+        required: true
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Copy a host path to a project path
+      tags: [apps]
+      x-permission: containers:exec
   /api/v1/apps/{app}/paths/{name}/deliveries:
     post:
       description: Stores changed files beside a writable path. Each node delivers them when it creates a container whose mount names the delivery.
@@ -506,8 +523,8 @@ paths:
         - {in: path, name: app, required: true, schema: {type: string}}
         - {in: path, name: service, required: true, schema: {type: string}}
         - {in: path, name: name, required: true, schema: {type: string}}
-        - {description: '`id` is a random text of up to 64 bytes, with which the caller can resume the request after an interruption.', in: query, name: id, schema: {type: string}}
-        - {description: '`resume` is the time since the request with this `id` was first sent. If it is set, the response is the result of that request, and no job or command runs a second time.', in: query, name: resume, schema: {type: string}}
+        - {description: '`id` is a random text of up to 64 bytes that names the operation. With it, the request can be repeated, and returns the result of the first one.', in: query, name: id, schema: {type: string}}
+        - {description: '`resume` is the time since the request with this `id` was first sent. It is needed only if that may have been while a master ran version 1.0, which stores no operations.', in: query, name: resume, schema: {type: string}}
       responses:
         "200": {content: {application/json: {schema: {$ref: '#/components/schemas/RuleRun'}}}, description: OK}
         default: {$ref: '#/components/responses/Problem'}
@@ -657,6 +674,7 @@ paths:
         - {in: path, name: app, required: true, schema: {type: string}}
         - {description: '`service` lists the services to start. `empty` means all services.', in: query, name: service, schema: {items: {type: string}, type: array}}
         - {description: '`empty` starts the app even without the data that it had on removed nodes.', in: query, name: empty, schema: {type: boolean}}
+        - {description: '`ignore_newer` allows that although a backup or another node has a version of the data.', in: query, name: ignore_newer, schema: {type: boolean}}
       responses:
         "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Deployment'}}}, description: OK}
         default: {$ref: '#/components/responses/Problem'}
@@ -965,6 +983,19 @@ paths:
       summary: Deploy an app to child clusters
       tags: [apps]
       x-permission: topology:write
+  /api/v1/cluster-apps/{app}/mounts:
+    get:
+      description: Returns an app of child clusters with only the names and mounts of its services.
+      operationId: getClusterAppMounts
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/App'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show the mounts of an app of child clusters
+      tags: [apps]
+      x-permission: apps:read
   /api/v1/cluster-policy:
     get:
       description: Returns the policy for child clusters, which is empty until one is applied.
@@ -1639,6 +1670,31 @@ paths:
       summary: Report that the calling node waits for its disk
       tags: [nodes]
       x-permission: self:write
+  /api/v1/nodes/{name}/replacement:
+    get:
+      description: Returns the node that a replacement would replace or has begun to. It fails if that node is not dead.
+      operationId: getReplacement
+      parameters:
+        - {in: path, name: name, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Replacement'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Check that a node can be replaced
+      tags: [nodes]
+      x-permission: nodes:write
+    post:
+      description: Removes a dead node, and responds when its name is free. Join the new board with that name, role and labels within an hour. The operation then gives it the old node's port lists and former names, and ends when the old node's services run again. It fails if one of them waits for a person.
+      operationId: startReplacement
+      parameters:
+        - {in: path, name: name, required: true, schema: {type: string}}
+        - {description: '`id` names the operation, unless a replacement of the node is in progress.', in: query, name: id, schema: {type: string}}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Replacement'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Replace a dead node
+      tags: [nodes]
+      x-permission: nodes:write
   /api/v1/nodes/{name}/storage:
     get:
       description: Asks a node for its disks.
@@ -1743,6 +1799,56 @@ paths:
         - {}
       summary: Download the OpenAPI document
       tags: [server]
+  /api/v1/operations:
+    get:
+      description: Lists the operations in progress and the latest that have ended, newest first and without their results.
+      operationId: listOperations
+      parameters:
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/Operation'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: List the long operations
+      tags: [operations]
+      x-permission: apps:read
+  /api/v1/operations/{id}:
+    get:
+      description: Returns an operation.
+      operationId: getOperation
+      parameters:
+        - {in: path, name: id, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Operation'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show a long operation
+      tags: [operations]
+      x-permission: apps:read
+  /api/v1/operations/{id}/cancel:
+    post:
+      description: Asks the leader to stop an operation and undo its preparations. It is refused during a step that cannot be undone. The caller needs the permission to start such an operation.
+      operationId: cancelOperation
+      parameters:
+        - {in: path, name: id, required: true, schema: {type: string}}
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Cancel a long operation
+      tags: [operations]
+      x-permission: apps:write
+  /api/v1/operations/{id}/wait:
+    get:
+      description: Reports the progress of an operation, and returns it when it has ended, also if it has failed.
+      operationId: waitForOperation
+      parameters:
+        - {in: path, name: id, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Operation'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Wait for a long operation to end
+      tags: [operations]
+      x-permission: apps:read
   /api/v1/parent:
     delete:
       description: Detaches this cluster from its parent. Its apps keep running.
@@ -1814,6 +1920,8 @@ paths:
     post:
       description: Replaces volumes with an earlier state. Their services stop meanwhile, and the previous contents are kept.
       operationId: restoreVolumes
+      parameters:
+        - {description: '`id` names the operation. With it, the request can be repeated, and the restore continues if the caller disconnects.', in: query, name: id, schema: {type: string}}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/RestoreRequest'}}}
         required: true
@@ -2271,6 +2379,7 @@ paths:
         - {in: path, name: volume, required: true, schema: {type: string}}
         - {description: '`node` selects one copy, which may be an old one. It is required if the volume has files on several nodes.', in: query, name: node, schema: {type: string}}
         - {description: '`snapshot` selects a snapshot of a protected volume.', in: query, name: snapshot, schema: {type: string}}
+        - {description: '`replaced` selects earlier contents, by their path in VolumeCopy.Replaced.', in: query, name: replaced, schema: {type: string}}
         - {description: '`stop` stops the volume''s services during the whole export. Otherwise they are paused for the files that change.', in: query, name: stop, schema: {type: boolean}}
       responses:
         "200": {content: {application/octet-stream: {schema: {format: binary, type: string}}}, description: OK}
@@ -2286,6 +2395,7 @@ paths:
         - {in: path, name: volume, required: true, schema: {type: string}}
         - {description: '`node` is required if the volume has files on several nodes, or on none.', in: query, name: node, schema: {type: string}}
         - {description: '`strip_components` is the number of leading components to remove from each path.', in: query, name: strip_components, schema: {type: integer}}
+        - {description: '`id` names the operation. After an interruption, send the request again with the same `id` and the whole archive.', in: query, name: id, schema: {type: string}}
       requestBody:
         content: {application/octet-stream: {schema: {format: binary, type: string}}}
         required: true
@@ -2297,10 +2407,11 @@ paths:
       x-permission: containers:exec
   /api/v1/volumes/{volume}/move:
     post:
-      description: Stops the services of a volume, copies all their volumes to another node and starts them there. The source keeps an old copy. If the move fails or the caller disconnects, the services start again on the source. A move to the node that has the volume succeeds, and changes nothing.
+      description: Stops the services of a volume, copies all their volumes to another node and starts them there. The source keeps an old copy. If the move fails or is canceled, the services start again on the source. A move to the node that has the volume succeeds, and changes nothing.
       operationId: moveVolume
       parameters:
         - {in: path, name: volume, required: true, schema: {type: string}}
+        - {description: '`id` names the operation. With it, the request can be repeated, and the move continues if the caller disconnects.', in: query, name: id, schema: {type: string}}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/MoveRequest'}}}
         required: true
@@ -2349,7 +2460,7 @@ paths:
       x-permission: apps:write
   /api/v1/volumes/{volume}/started:
     get:
-      description: Continues the wait for the services after a move or restore whose result has Starting set. Repeating a restore instead would set aside what the services have written since. Like those operations, it reports services that fail or take minutes as progress, and succeeds.
+      description: Waits for the services of a volume, as a move or restore does at its end. It reports services that fail or take minutes as progress, and succeeds.
       operationId: awaitVolumeServices
       parameters:
         - {in: path, name: volume, required: true, schema: {type: string}}
@@ -2383,6 +2494,7 @@ paths:
       parameters:
         - {description: '`app` limits the list to one app.', in: query, name: app, schema: {type: string}}
         - {description: '`sizes` asks the nodes to measure the files, for up to three seconds.', in: query, name: sizes, schema: {type: boolean}}
+        - {description: '`read_only` adds the read-only paths of projects.', in: query, name: read_only, schema: {type: boolean}}
         - {$ref: '#/components/parameters/Stale'}
       responses:
         "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/VolumeCopy'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
@@ -2952,6 +3064,19 @@ components:
         summary: {$ref: '#/components/schemas/ClusterSummary'}
       required: [id, name, joined_at, connected, summary]
       type: object
+    Choice:
+      additionalProperties: false
+      description: A version that the user can continue with.
+      properties:
+        bytes: {type: integer}
+        command: {type: string}
+        node: {description: '`node` is the ID of the node, if the version is on one. `place` is the name of that node or of the backup target.', type: string}
+        place: {type: string}
+        source: {type: string}
+        unsaved: {description: '`unsaved` means that an old version may have writes that no other version has.', type: boolean}
+        written: {description: '`written` is the time of the last write, and `bytes` the size. They are absent if they are unknown.', format: date-time, type: string}
+      required: [source, command]
+      type: object
     ClusterAddress:
       additionalProperties: false
       description: A shared LAN address at which clients reach the cluster.
@@ -3138,6 +3263,13 @@ components:
         memory_bytes: {description: '`memory_bytes` is the memory in use. `memory_limit` is 0 if there is no limit.', type: integer}
         memory_limit: {description: 'The limit in bytes, or 0 for none.', type: integer}
       required: [cpu_percent, memory_bytes, memory_limit]
+      type: object
+    ConvertRequest:
+      additionalProperties: false
+      description: Names a host path of an app, and its new name in the app's own space.
+      properties:
+        from: {description: '`from` is the host path.', type: string}
+      required: [from]
       type: object
     Creator:
       additionalProperties: false
@@ -3742,6 +3874,7 @@ components:
       additionalProperties: false
       description: Names a volume and its destination.
       properties:
+        ignore_newer: {description: '`ignore_newer` moves although that passes over files or a backup that may be newer.', type: boolean}
         no_copy: {description: '`no_copy` makes the services use whatever the destination has: an older copy, or nothing.', type: boolean}
         node: {description: '`node` is the destination. The default is the best node that can run the services.', type: string}
       type: object
@@ -3751,8 +3884,8 @@ components:
       properties:
         bytes: {type: integer}
         from: {description: '`from` and `to` are node names. `from` is empty if nothing was copied.', type: string}
-        starting: {description: '`starting` means that the master could not finish waiting for the services. `to` continue the wait, request /api/v1/volumes/{volume}/started.', type: boolean}
         to: {type: string}
+        unpinned: {description: '`unpinned` lists the services, as APP/SERVICE, whose pin to another node the move has overridden.', items: {type: string}, type: array}
         volumes: {description: '`volumes` lists the volumes that moved together, as APP/NAME.', items: {type: string}, type: array}
       required: [volumes, to, bytes]
       type: object
@@ -3914,6 +4047,24 @@ components:
         status: {$ref: '#/components/schemas/NodeStatus'}
       required: [name, role, status]
       type: object
+    Operation:
+      additionalProperties: false
+      description: A restore, move, import, replacement or manual run.
+      properties:
+        app: {description: '`app` is empty if the operation concerns the whole cluster.', type: string}
+        cancelable: {description: '`cancelable` means that the caller can cancel the operation now.', type: boolean}
+        ended_at: {format: date-time, type: string}
+        id: {type: string}
+        kind: {description: '`kind` is restore, move, import, replace or run.', type: string}
+        problem: {$ref: '#/components/schemas/Problem', description: '`problem` is the reason why the operation has failed or was canceled.'}
+        progress: {$ref: '#/components/schemas/Progress', description: '`progress` is the current step. Like `result` and `problem`, only those who may start such an operation see it.'}
+        result: {description: '`result` is the response of the route that has started the operation. After a failure it may be partial.'}
+        started_at: {format: date-time, type: string}
+        state: {description: '`state` is running, done, failed or canceled.', type: string}
+        summary: {description: '`summary` is a phrase such as "move shop/db to board-3".', type: string}
+        user: {description: '`user` has started the operation.', type: string}
+      required: [id, kind, summary, user, state, started_at]
+      type: object
     Overview:
       additionalProperties: false
       description: 'What `piccolo status` and the console show of a status: its outages, alerts and advice, merged so that each problem appears once.'
@@ -4033,6 +4184,15 @@ components:
         title: {minLength: 1, type: string}
         type: {pattern: '^urn:piccolo:problem:', type: string}
       required: [type, title, status, detail, kind]
+      type: object
+    Progress:
+      additionalProperties: false
+      description: The state of a Long operation.
+      properties:
+        done: {description: '`done` and `total` are the step''s bytes. `total` is an estimate, and 0 if it is unknown.', type: integer}
+        text: {description: '`text` describes the current step, such as "copying shop/db".', type: string}
+        total: {type: integer}
+      required: [text]
       type: object
     Project:
       additionalProperties: false
@@ -4258,6 +4418,15 @@ components:
         nodes: {description: '`nodes` lists the names of the nodes on which files were deleted.', items: {type: string}, type: array}
       required: [nodes]
       type: object
+    Replacement:
+      additionalProperties: false
+      description: Describes the node to replace.
+      properties:
+        old: {$ref: '#/components/schemas/Node'}
+        operation: {description: '`operation` is the ID of the replacement in progress, if there is one.', type: string}
+        removed: {description: '`removed` means that the old node has been removed already.', type: boolean}
+      required: [old]
+      type: object
     Resources:
       additionalProperties: false
       description: A node's total capacity.
@@ -4282,6 +4451,7 @@ components:
         at: {description: '`at` selects the newest state from before that time. The default is the newest state.', format: date-time, type: string}
         deleted: {description: '`deleted` selects the backups that a volume had before it was deleted and created again.', type: boolean}
         from: {description: '`from` is a backup target. For a plain volume, the default is the one that receives its backups.', type: string}
+        ignore_newer: {description: '`ignore_newer` restores missing data although a reachable node may have a newer version.', type: boolean}
         key: {description: '`key` is the content of the recovery key''s file. It is never stored.', type: string}
         node: {description: '`node` receives data that is on no reachable node. The default is the best node that can run the services.', type: string}
         snapshot: {description: '`snapshot` selects a snapshot of a protected volume. With `at` but neither `from` nor `key`, its history is used too.', type: string}
@@ -4292,13 +4462,13 @@ components:
       additionalProperties: false
       description: The outcome for one volume.
       properties:
+        error: {description: '`error` is the reason why the volume could not be restored. It appears only in the result of a failed operation.', type: string}
         inconsistent: {description: '`inconsistent` is the reason why the volume may never have had the restored state.', type: string}
         node: {description: '`node` is the name of the node that has the volume.', type: string}
         recreated: {description: '`recreated` means that the volume was recently created again, and that the target also has the deleted one.', type: boolean}
         replaced: {description: '`replaced` is the path on that node of the previous contents, if there were any.', type: string}
         skipped: {description: '`skipped` is the reason why the volume was left alone.', type: string}
         snapshot: {description: '`snapshot` has the previous contents of a protected volume.', type: string}
-        starting: {description: '`starting` means that the master could not finish waiting for the services. To continue the wait, request /api/v1/volumes/{volume}/started.', type: boolean}
         time: {description: '`time` is that of the restored state.', format: date-time, type: string}
         volume: {type: string}
       required: [volume]
@@ -4449,7 +4619,7 @@ components:
       properties:
         autoscale: {$ref: '#/components/schemas/Autoscale'}
         depends_on: {description: '`depends_on` lists the services of the same app that must start first.', items: {type: object}, type: array}
-        disposable: {description: '`disposable` lists the paths in the container whose anonymous volumes hold no data, such as caches.', items: {type: string}, type: array}
+        disposable: {description: '`disposable` lists the paths in the container whose files the service may start without, such as caches.', items: {type: string}, type: array}
         exclusive: {description: '`exclusive` guarantees that two instances of a slot never run at once, even during a network partition.', type: boolean}
         image_choice: {description: '`image_choice` says who chose the digest in Spec.Image. The masters set it. It is empty if the image has no digest, and in the revisions of format 5 and older.', type: string}
         logs: {$ref: '#/components/schemas/LogTarget', description: '`logs` overrides the cluster''s log target unless it is zero.'}
@@ -4717,6 +4887,7 @@ components:
       additionalProperties: false
       description: Names a blocked volume and the node whose copy replaces it.
       properties:
+        ignore_newer: {description: '`ignore_newer` takes over although another copy is newer.', type: boolean}
         node: {type: string}
       required: [node]
       type: object
@@ -5011,16 +5182,20 @@ components:
         node_name: {type: string}
         old: {description: '`old` means that the volume or its service has moved to another node. No service uses this copy again by itself.', type: boolean}
         path: {description: '`path` is the host path of a bind mount.', type: string}
+        read_only: {description: '`read_only` marks a read-only path of the app''s project, which `name` is. Only deploys change it.', type: boolean}
         replaced: {description: '`replaced` lists the paths of the earlier contents that imports, moves, restores and deliveries have kept. It comes with `bytes`.', items: {type: string}, type: array}
         target: {description: '`target` is the path in the container of an anonymous volume.', type: string}
+        unsaved: {description: '`unsaved` means that an old copy may have writes that exist nowhere else.', type: boolean}
         used_by: {description: '`used_by` lists the instances in the node''s plan that mount the volume.', items: {type: string}, type: array}
         volume: {type: string}
+        written: {description: '`written` is the time of the last write, by the node''s clock. It comes with `bytes`.', format: date-time, type: string}
       required: [name, node, node_name]
       type: object
     VolumeDetail:
       additionalProperties: false
       description: Describes a volume.
       properties:
+        choices: {description: '`choices` lists what the services can continue with, best first, while they lack their data.', items: {$ref: '#/components/schemas/Choice'}, type: array}
         copies: {items: {$ref: '#/components/schemas/VolumeCopy'}, type: array}
         data: {$ref: '#/components/schemas/Data', description: '`data` is absent if no service mounts the volume.'}
         disk: {$ref: '#/components/schemas/DiskInfo', description: '`disk` is set for a protected volume.'}
