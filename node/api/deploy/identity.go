@@ -15,10 +15,15 @@ import (
 
 // ResemblesApp reports whether a new app looks like another one under a new name, so that it would start without the
 // other's data, or write to it at the same time. An edit that only adds or only removes something does not hide that.
-func ResemblesApp(app, other workload.App) bool {
+// anonymous lists the other app's services that have data in anonymous volumes.
+func ResemblesApp(app, other workload.App, anonymous []string) bool {
 	ours, theirs := features(app), features(other)
 	sharesData := slices.ContainsFunc(ours, func(f feature) bool { return f.data != "" && slices.Contains(theirs, f) })
-	return sharesData && (containsAll(ours, theirs) || containsAll(theirs, ours))
+	sharesAnonymousData := slices.ContainsFunc(anonymous, func(name string) bool {
+		s, was := app.Service(name), other.Service(name)
+		return s != nil && was != nil && repository(s.Spec.Image) == repository(was.Spec.Image)
+	})
+	return (sharesData || sharesAnonymousData) && (containsAll(ours, theirs) || containsAll(theirs, ours))
 }
 
 // feature is a service, or its use of data. Data is named as in the volume commands, whatever its kind.

@@ -56,3 +56,16 @@ func TestEachEditGetsANewDeliveryInChildClusters(t *testing.T) {
 		t.Errorf("delivery of the first files again = %s, want a new ID with the digest %s", got, id(first))
 	}
 }
+
+func TestNewAppResemblesOneWithOnlyAnonymousData(t *testing.T) {
+	with := func(name, image string) workload.App {
+		return workload.App{Name: name, Services: []workload.Service{{Name: "db", Spec: workload.ContainerSpec{Image: image}}}}
+	}
+	old := with("shop", "postgres:17")
+	if !ResemblesApp(with("store", "postgres:18"), old, []string{"db"}) {
+		t.Error("the renamed app would start without the anonymous volume")
+	}
+	if ResemblesApp(with("store", "postgres:18"), old, nil) || ResemblesApp(with("wiki", "mariadb"), old, []string{"db"}) {
+		t.Error("an app without data, or with another program, counts as renamed")
+	}
+}

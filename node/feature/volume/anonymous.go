@@ -76,7 +76,7 @@ func (s *server) removeAnonymous(ctx context.Context, v anonymous.Volume, r Remo
 
 // checkAnonymousRestore returns an error unless p may restore an anonymous volume as requested.
 func (s *server) checkAnonymousRestore(p auth.Principal, v anonymous.Volume, r RestoreRequest) error {
-	if r != (RestoreRequest{Volume: r.Volume, ID: r.ID}) {
+	if r != (RestoreRequest{Volume: r.Volume, ID: r.ID, IgnoreNewer: r.IgnoreNewer}) {
 		return api.Invalidf("volume %s is anonymous, so it has no backups or history", r.Volume).
 			WithHint("restore it without options")
 	}

@@ -80,7 +80,18 @@ func (a *Commands) confirmName(c *ucli.Context, conn *client.HTTP, read compose.
 
 // formerName returns the app, which may be removed, that a new app resembles, or "".
 func formerName(ctx context.Context, conn *client.HTTP, read compose.Result) (string, error) {
-	if len(read.App.Data()) == 0 {
+	copies, err := volume.List.Call(ctx, conn, volume.VolumeQuery{})
+	if err != nil && !kit.NotFound(err) {
+		return "", err
+	}
+	anonymous := map[string][]string{}
+	for _, c := range copies {
+		if c.Target != "" && !c.Old && !c.Floating {
+			service := c.Volume[:strings.LastIndex(c.Volume, "-")] // the name ends with the volume's ID
+			anonymous[c.App] = append(anonymous[c.App], service)
+		}
+	}
+	if len(read.App.Data())+len(anonymous) == 0 {
 		return "", nil
 	}
 	apps, err := conn.Apps(ctx)
@@ -96,21 +107,20 @@ func formerName(ctx context.Context, conn *client.HTTP, read compose.Result) (st
 		if err != nil && !kit.NotFound(err) {
 			return "", err
 		}
-		if former == "" && deploy.ResemblesApp(read.App, other.Value.Spec) {
+		if former == "" && deploy.ResemblesApp(read.App, other.Value.Spec, anonymous[status.Name]) {
 			former = status.Name
 		}
 	}
 	if former != "" {
 		return former, nil
 	}
-	copies, err := volume.List.Call(ctx, conn, volume.VolumeQuery{})
 	var leftovers []string
 	for _, c := range copies {
 		if !slices.ContainsFunc(apps.Value, func(a workload.AppStatus) bool { return a.Name == c.App }) {
 			leftovers = append(leftovers, c.Name)
 		}
 	}
-	return deploy.ResemblesRemoved(read.App, leftovers), err
+	return deploy.ResemblesRemoved(read.App, leftovers), nil
 }
 
 // keptBaseline returns the version of the cluster's project that the directory has last deployed or fetched.
