@@ -108,9 +108,14 @@ func (c *cluster) ReadData(board, place, file string) (string, error) {
 	if !filepath.IsAbs(place) {
 		place = b.volumeDir(place)
 	}
-	content, err := os.ReadFile(b.host.Path(filepath.Join(place, file)))
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", nil
+	below, _ := filepath.Glob(b.host.Path(filepath.Join(place, "*", file))) // an image's VOLUME may be the parent
+	var all []byte
+	for _, name := range append(below, b.host.Path(filepath.Join(place, file))) {
+		content, err := os.ReadFile(name)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return "", err
+		}
+		all = append(all, content...)
 	}
-	return string(content), err
+	return string(all), nil
 }

@@ -30,7 +30,7 @@ type volume struct {
 	Name, App, Volume, Path string
 	Target                  string
 	NodeName                string `json:"node_name"`
-	Old                     bool
+	Old, Unsaved            bool
 	Replaced                []string
 	Disk                    *struct{ State, Problem, Cause string }
 }

@@ -159,6 +159,11 @@ func (j *journal) ref(p piece) string {
 
 // moveTo moves both pieces.
 func (j *journal) moveTo(board string) {
+	for _, v := range j.listed() { // a move does not replace writes that exist nowhere else
+		if v.Unsaved && v.NodeName == board && v.Target == "" {
+			j.piccolo("volume export %s unsaved.tar --node %s", v.ref(), board)
+		}
+	}
 	j.piccolo("volume move %s %s --yes", j.ref(j.file.Pieces[1]), board)
 	j.check()
 }

@@ -168,6 +168,6 @@ func (s labSite) ReadData(board, place, file string) (string, error) {
 	if !filepath.IsAbs(place) {
 		place = filepath.Join("/var/lib/containers/storage/volumes", place, "_data")
 	}
-	const script = `[ ! -e "$0" ] || cat "$0"`
-	return s.Lab.Run(s.ctx, strings.NewReader(""), "exec", board, "--", "sh", "-c", script, filepath.Join(place, file))
+	const script = `for f in "$0/$1" "$0"/*/"$1"; do [ ! -e "$f" ] || cat "$f"; done`
+	return s.Lab.Run(s.ctx, strings.NewReader(""), "exec", board, "--", "sh", "-c", script, place, file)
 }

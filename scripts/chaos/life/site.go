@@ -42,7 +42,7 @@ type Site interface {
 	// Leave stops the containers of a sub that was removed, and deletes its identity. Join adds it again.
 	Leave(board string) error
 	Join(board string) error
-	// ReadData returns a file in a board's directory or Podman volume, or "" if there is none.
+	// ReadData returns the files of a name in a board's directory or Podman volume, and in its subdirectories.
 	ReadData(board, place, file string) (string, error)
 	// StepClocks moves the clocks of all boards, and unplugs the boards for the time Disconnection.
 	StepClocks(by time.Duration) error
