@@ -35,6 +35,9 @@ func (d *daemon) serveFeatures() {
 	h := feature.NewHost(d.service, d.master)
 	h.Node = d.features
 	h.Identity = d.ident
+	if d.ca != nil {
+		h.DeriveKey = d.ca.Derive
+	}
 	h.Uploads = d.uploads
 	h.ReleaseKeys = d.opts.ReleaseKeys
 	h.Built = d.opts.BuildTime

@@ -41,6 +41,10 @@ type Host struct {
 	// Backups makes the cluster's own backups, and Identity is this node's key and certificate.
 	Backups  api.Backups
 	Identity *pki.Identity
+	// Blobs has the content of the images on this node.
+	Blobs api.Blobs
+	// DeriveKey returns a key for a purpose that all masters share: see [pki.CA.Derive]. It is nil on a sub.
+	DeriveKey func(purpose string) ([]byte, error)
 	// Node is the part of the features that works on this board.
 	Node *Node
 	// Uploads parses untrusted Compose files in a separate process. It may be nil.
@@ -92,6 +96,7 @@ func NewHost(s *api.Service, m *master.Master) *Host {
 		service: s,
 	}
 	h.Backups = s.Backups
+	h.Blobs = s.Blobs
 	h.streams = s.Streams
 	h.APIHooks = &api.Hooks{}
 	h.Upgrading = func() bool { return false }

@@ -253,16 +253,22 @@ func (ca *CA) SignHost(host string) ([]byte, error) {
 	return append(encodePEM(&x509.Certificate{Raw: der}), private...), nil
 }
 
-// AccountKey returns the cluster's ACME account key, which is the same on every master.
-func (ca *CA) AccountKey() (crypto.Signer, error) {
+// Derive derives a 32-byte key for the given purpose from the CA's private key. It is the same on every master, and in
+// a cluster that was restored from a backup.
+func (ca *CA) Derive(purpose string) ([]byte, error) {
 	secret, err := ca.key.Bytes()
 	if err != nil {
-		return nil, fmt.Errorf("derive ACME account key: %w", err)
+		return nil, fmt.Errorf("derive a key for %s: %w", purpose, err)
 	}
+	return hkdf.Key(sha256.New, secret, nil, "piccolo "+purpose, 32)
+}
+
+// AccountKey returns the cluster's ACME account key, which is the same on every master.
+func (ca *CA) AccountKey() (crypto.Signer, error) {
 	for n := 0; ; n++ { // in rare cases a seed is not a valid key
-		seed, err := hkdf.Key(sha256.New, secret, nil, fmt.Sprintf("piccolo ACME account %d", n), 32)
+		seed, err := ca.Derive(fmt.Sprint("ACME account ", n))
 		if err != nil {
-			return nil, fmt.Errorf("derive ACME account key: %w", err)
+			return nil, err
 		}
 		if key, err := ecdsa.ParseRawPrivateKey(elliptic.P256(), seed); err == nil {
 			return key, nil

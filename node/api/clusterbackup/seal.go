@@ -1,6 +1,7 @@
 package clusterbackup
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -30,4 +31,31 @@ func (k Key) Decrypt(r io.Reader) (io.Reader, error) {
 	plain, err := age.Decrypt(limited, k.identity)
 	limited.N = math.MaxInt64
 	return plain, err
+}
+
+// DecryptAt is like Decrypt for reading parts of a file of the given size.
+func (k Key) DecryptAt(r io.ReaderAt, size int64) (io.ReaderAt, error) {
+	if k.identity == nil {
+		return nil, ErrBadKey
+	}
+	limited := &limitedReaderAt{ReaderAt: r, left: maxHeader + maxLastBlock}
+	plain, _, err := age.DecryptReaderAt(limited, size, k.identity)
+	limited.left = math.MaxInt64
+	return plain, err
+}
+
+// maxLastBlock is the size of the block with which age authenticates the length of a file.
+const maxLastBlock = 65 << 10
+
+// limitedReaderAt fails once it has returned a number of bytes.
+type limitedReaderAt struct {
+	io.ReaderAt
+	left int64
+}
+
+func (l *limitedReaderAt) ReadAt(b []byte, offset int64) (int, error) {
+	if l.left -= int64(len(b)); l.left < 0 {
+		return 0, errors.New("the header is too long")
+	}
+	return l.ReaderAt.ReadAt(b, offset)
 }

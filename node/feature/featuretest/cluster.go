@@ -156,6 +156,7 @@ func (c *Cluster) serve(m *master.Master, o api.Options) *api.Service {
 	c.Must(err)
 	h := feature.NewHost(s, m)
 	h.Identity = c.Main.Identity
+	h.DeriveKey = c.CA.Derive
 	h.Node = &feature.Node{ID: c.Main.ID}
 	for _, serve := range c.features {
 		serve(h)

@@ -34,7 +34,16 @@ type Change struct {
 	Content io.Reader
 	Extents []Extent
 	Size    int64
+
+	// Stamp is set for a regular file if the Volume is Incremental, and any later change of the file is certain to change
+	// its stamp. Omitted means that the stamp is in Volume.Known. The change then has Size, but no Content.
+	Stamp   Stamp
+	Omitted bool
 }
+
+// Stamp identifies a version of a regular file across captures and reboots, even after its directory was renamed. The
+// zero value identifies nothing.
+type Stamp [12]byte
 
 // Extent is a part of a file that is not a hole.
 type Extent struct{ Offset, Length int64 }

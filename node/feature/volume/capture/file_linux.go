@@ -1,13 +1,17 @@
 package capture
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/maphash"
 	"io"
 	"io/fs"
 	"os"
+	"sort"
 	"strings"
 	"time"
 
@@ -116,6 +120,17 @@ func (s *scan) sendFile(parent *directory, e *entry) error {
 
 // sendContent passes a regular file to the sink. It keeps a checksum if the file may change without a new stamp.
 func (s *scan) sendContent(e *entry, c Change, handle *os.File, st *unix.Stat_t) error {
+	var lasting Stamp
+	if s.Incremental {
+		lasting = lastingStamp(e.name, st)
+	}
+	if s.isKnown(lasting) {
+		c.Size = st.Size
+		c.Stamp = lasting
+		c.Omitted = true
+		return s.send(e, c, s.stampOf(st))
+	}
+
 	f, err := reopen(handle)
 	if err != nil {
 		return err
@@ -127,6 +142,11 @@ func (s *scan) sendContent(e *entry, c Change, handle *os.File, st *unix.Stat_t)
 	if suspect {
 		// This write-protects the mapped pages. Some file systems cannot sync, and the checksum covers those.
 		_ = unix.Fdatasync(int(f.Fd()))
+	}
+
+	// During a pause, a file is read without waiting for a tick, and may have a frozen writer.
+	if live && !suspect {
+		c.Stamp = lasting
 	}
 
 	c.Size = st.Size
@@ -141,6 +161,22 @@ func (s *scan) sendContent(e *entry, c Change, handle *os.File, st *unix.Stat_t)
 		s.sums[current] = checksum{value: r.sum.Sum64(), inMemory: inMemory}
 	}
 	return nil
+}
+
+// lastingStamp returns the Stamp of a file with the given base name. It leaves out the device, whose number can change
+// with each boot.
+func lastingStamp(name string, st *unix.Stat_t) Stamp {
+	facts := make([]byte, 0, 128)
+	for _, fact := range [...]int64{int64(st.Ino), st.Size, st.Mtim.Nano(), st.Ctim.Nano()} {
+		facts = binary.BigEndian.AppendUint64(facts, uint64(fact))
+	}
+	sum := sha256.Sum256(append(facts, name...))
+	return Stamp(sum[:])
+}
+
+func (v Volume) isKnown(stamp Stamp) bool {
+	_, found := sort.Find(len(v.Known), func(i int) int { return bytes.Compare(stamp[:], v.Known[i][:]) })
+	return found
 }
 
 // compareContent reads a file again if it has a checksum. If that differs, the file gets a new stamp.

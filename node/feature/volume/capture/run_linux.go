@@ -27,6 +27,9 @@ type Volume struct {
 	// Name is "." for Dir itself, or "./FILE" for a file in it.
 	Name string
 	Sink Sink
+	// Incremental asks for Change.Stamp. Known has the stamps whose content the sink does not need, in ascending order.
+	Incremental bool
+	Known       []Stamp
 }
 
 // Options configures Run.

@@ -9,7 +9,9 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -29,13 +31,15 @@ type rig struct {
 	reads   map[string]int
 	pauses  int
 	options Options
+	// stamped has the content of each stamp that a capture has reported. Later captures know them.
+	stamped map[Stamp]string
 	// afterRead is called when the content of a file has been read before the pause.
 	afterRead func(name string)
 }
 
 func newRig(t *testing.T, dirs ...string) *rig {
 	t.Parallel()
-	r := &rig{t: t, dirs: dirs, files: map[string]string{}, reads: map[string]int{}, afterRead: func(string) {}}
+	r := &rig{t: t, dirs: dirs, files: map[string]string{}, reads: map[string]int{}, stamped: map[Stamp]string{}, afterRead: func(string) {}}
 	r.options = Options{quietTime: tick, Pause: func() error { r.pauses++; return nil }}
 	return r
 }
@@ -50,7 +54,9 @@ func (r *rig) capture() (consistent bool) {
 		f, err := os.Open(dir)
 		must(r.t, err)
 		defer f.Close()
-		volumes = append(volumes, Volume{Dir: f, Name: ".", Sink: func(c Change) error { return r.apply(i, c) }})
+		known := slices.SortedFunc(maps.Keys(r.stamped), func(a, b Stamp) int { return bytes.Compare(a[:], b[:]) })
+		sink := func(c Change) error { return r.apply(i, c) }
+		volumes = append(volumes, Volume{Dir: f, Name: ".", Sink: sink, Incremental: true, Known: known})
 	}
 	consistent, err := Run(r.t.Context(), volumes, r.options)
 	must(r.t, err)
@@ -63,12 +69,18 @@ func (r *rig) apply(volume int, c Change) error {
 	if c.SameAs != "" {
 		r.files[name] = r.files[fmt.Sprint(volume, c.SameAs[1:])]
 	}
+	if c.Omitted {
+		r.files[name] = r.stamped[c.Stamp]
+	}
 	if c.Content == nil {
 		return nil
 	}
 	content, err := io.ReadAll(c.Content)
 	r.files[name] = string(bytes.TrimRight(content, "\x00"))
 	r.reads[name]++
+	if c.Stamp != (Stamp{}) {
+		r.stamped[c.Stamp] = r.files[name]
+	}
 	if r.pauses == 0 {
 		r.afterRead(name)
 	}
@@ -101,6 +113,29 @@ func TestUnchangedFilesNeedNoPauseEvenIfTheyAreOpen(t *testing.T) {
 	r.write("0/plain", "a")
 	r.mapFile("0/mapped", "b")
 	r.want(0, map[string]string{"0/plain": "a", "0/mapped": "b"})
+}
+
+func TestLaterCaptureReadsOnlyWhatMayHaveChanged(t *testing.T) {
+	r := newRig(t, t.TempDir())
+	must(t, os.Mkdir(r.path("0/album"), 0o700))
+	r.write("0/album/photo", "a")
+	r.write("0/edited", "b")
+	must(t, os.Chtimes(r.path("0/edited"), time.Time{}, time.Unix(1e9, 0)))
+	page := r.mapFile("0/mapped", "c")
+	r.want(0, map[string]string{"0/album/photo": "a", "0/edited": "b", "0/mapped": "c"})
+	if len(r.stamped) == 0 {
+		t.Skip("the file system is in memory or has no leases, so every capture reads every file")
+	}
+
+	must(t, os.Rename(r.path("0/album"), r.path("0/holiday")))
+	r.write("0/edited", "B")
+	must(t, os.Chtimes(r.path("0/edited"), time.Time{}, time.Unix(1e9, 0)))
+	copy(page, "C")
+	clear(r.files)
+	r.want(0, map[string]string{"0/holiday/photo": "a", "0/edited": "B", "0/mapped": "C"})
+	if r.reads["0/holiday/photo"] != 0 || len(r.stamped) != 3 {
+		t.Errorf("read %v and stamped %q, want no read of the photo and no stamp for the mapped file", r.reads, r.stamped)
+	}
 }
 
 func TestAlwaysPauseTakesWhatAStopWrites(t *testing.T) {

@@ -310,7 +310,7 @@ func (s *scan) send(e *entry, c Change, version stamp) error {
 	}
 	c.Replaces = e.size
 	e.size = NoContent
-	if c.Content != nil {
+	if c.Content != nil || c.Omitted {
 		e.size = c.Size
 	}
 	e.sent = version

@@ -64,12 +64,12 @@ type download struct {
 // maxFailures ends a download that breaks at the same place each time.
 const maxFailures = 3
 
-func startDownload(open func(offset int64) (io.ReadCloser, error)) (io.ReadCloser, error) {
-	r, err := open(0)
+func startDownload(start int64, open func(offset int64) (io.ReadCloser, error)) (io.ReadCloser, error) {
+	r, err := open(start)
 	if err != nil {
 		return nil, err
 	}
-	return &download{ReadCloser: r, open: open}, nil
+	return &download{ReadCloser: r, open: open, offset: start}, nil
 }
 
 func (d *download) Read(p []byte) (int, error) {

@@ -119,7 +119,15 @@ func (e *s3Error) Error() string {
 	return text
 }
 
-func (e *s3Error) Is(err error) bool { return err == fs.ErrNotExist && e.Code == "NoSuchKey" }
+func (e *s3Error) Is(err error) bool {
+	switch err {
+	case fs.ErrNotExist:
+		return e.Code == "NoSuchKey"
+	case ErrFull:
+		return e.status == http.StatusInsufficientStorage || e.Code == "QuotaExceeded"
+	}
+	return false
+}
 
 // classified marks the error as temporary if it is.
 func (e *s3Error) classified() error {
@@ -132,10 +140,10 @@ func (e *s3Error) classified() error {
 	return e
 }
 
-// send sends one request about an object, or about the bucket if name is empty. It asks for the
-// response from offset on.
+// send sends one request about an object, or about the bucket if name is empty. byteRange is the value of the
+// header Range, or empty.
 func (b *bucket) send(
-	ctx context.Context, method, name string, query url.Values, body []byte, offset int64,
+	ctx context.Context, method, name string, query url.Values, body []byte, byteRange string,
 ) (*http.Response, error) {
 	u := *b.url
 	u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20")
@@ -146,8 +154,8 @@ func (b *bucket) send(
 	if err != nil {
 		return nil, err
 	}
-	if offset > 0 {
-		req.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
+	if byteRange != "" {
+		req.Header.Set("Range", byteRange)
 	}
 	if method == http.MethodPut { // a bucket with Object Lock requires a checksum, and every server knows this one
 		sum := md5.Sum(body)
@@ -203,7 +211,7 @@ func decode(resp *http.Response, into any) error {
 
 // callOnce sends a request and decodes its response.
 func (b *bucket) callOnce(ctx context.Context, method, name string, query url.Values, body []byte, into any) error {
-	resp, err := b.send(ctx, method, name, query, body, 0)
+	resp, err := b.send(ctx, method, name, query, body, "")
 	if err != nil {
 		return err
 	}
@@ -321,23 +329,37 @@ func (b *bucket) abortAbandoned(ctx context.Context, name string) {
 }
 
 func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	return b.GetRange(ctx, name, 0, toEnd)
+}
+
+func (b *bucket) GetRange(ctx context.Context, name string, start, length int64) (io.ReadCloser, error) {
 	if err := checkName(name); err != nil {
 		return nil, err
 	}
-	return startDownload(func(offset int64) (io.ReadCloser, error) {
+	r, err := startDownload(start, func(offset int64) (io.ReadCloser, error) {
+		var byteRange string
+		if length != toEnd {
+			byteRange = fmt.Sprintf("bytes=%d-%d", offset, start+length-1)
+		} else if offset > 0 {
+			byteRange = fmt.Sprintf("bytes=%d-", offset)
+		}
 		var resp *http.Response
 		if err := b.retry(ctx, func() (err error) {
-			resp, err = b.send(ctx, http.MethodGet, name, nil, nil, offset)
+			resp, err = b.send(ctx, http.MethodGet, name, nil, nil, byteRange)
 			return err
 		}); err != nil {
 			return nil, fmt.Errorf("read %s: %w", name, err)
 		}
 		if offset > 0 && resp.StatusCode != http.StatusPartialContent {
 			resp.Body.Close()
-			return nil, fmt.Errorf("read %s: the connection broke, and the server cannot resume a download", name)
+			return nil, fmt.Errorf("read %s: the server cannot resume a download, or send a part of an object", name)
 		}
 		return resp.Body, nil
 	})
+	if err != nil {
+		return nil, err
+	}
+	return Limit(r, length), nil
 }
 
 func (b *bucket) List(ctx context.Context, dir string) ([]Object, error) {

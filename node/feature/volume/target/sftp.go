@@ -147,7 +147,7 @@ func (s *server) write(ctx context.Context, name string, r io.Reader) error {
 		if u.written <= maxFATFile && u.data.end > maxFATFile {
 			return fmt.Errorf("%w: %s", err, fatLimit)
 		}
-		return fmt.Errorf("%w: check that the server's disk is not full", err)
+		return Full(fmt.Errorf("%w: check that the server's disk is not full", err))
 	}
 	if err == nil && u.data.err != io.EOF { // the library takes io.ErrUnexpectedEOF for the end of the file
 		return u.data.err
@@ -225,8 +225,8 @@ func (s *server) rename(ctx context.Context, from, to string) error {
 	})
 }
 
-func (s *server) open(ctx context.Context, name string) (io.ReadCloser, error) {
-	r, err := startDownload(func(offset int64) (io.ReadCloser, error) {
+func (s *server) open(ctx context.Context, name string, start, length int64) (io.ReadCloser, error) {
+	r, err := startDownload(start, func(offset int64) (io.ReadCloser, error) {
 		var f *sftp.File
 		err := s.do(ctx, func(c *sftp.Client) (err error) {
 			if f, err = c.Open(path.Join(s.root, name)); err == nil {
@@ -243,7 +243,7 @@ func (s *server) open(ctx context.Context, name string) (io.ReadCloser, error) {
 	return struct {
 		io.Reader
 		io.Closer
-	}{bufio.NewReaderSize(r, requestsInFlight<<15), r}, nil
+	}{bufio.NewReaderSize(io.LimitReader(r, length), int(min(length, requestsInFlight<<15))), r}, nil
 }
 
 func (s *server) readDir(ctx context.Context, name string) (files []fs.FileInfo, err error) {

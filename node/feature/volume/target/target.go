@@ -29,6 +29,28 @@ const (
 
 var errTooMany = fmt.Errorf("too many files: the limit is %d", maxObjects)
 
+// ErrFull is wrapped by the error of a Put for which the target may have had no room.
+var ErrFull = errors.New("the target is full")
+
+// Full returns an ErrFull with the words of its cause.
+func Full(cause error) error { return fullError{cause} }
+
+type fullError struct{ error }
+
+func (e fullError) Unwrap() error      { return e.error }
+func (fullError) Is(target error) bool { return target == ErrFull }
+
+// toEnd is the length of a range that has the rest of an object.
+const toEnd = 1 << 62
+
+// Limit returns the first length bytes of an object.
+func Limit(r io.ReadCloser, length int64) io.ReadCloser {
+	return struct {
+		io.Reader
+		io.Closer
+	}{io.LimitReader(r, length), r}
+}
+
 // Kind is the protocol of a target.
 type Kind string
 
@@ -118,6 +140,9 @@ type Target interface {
 	Put(ctx context.Context, name string, r io.Reader) error
 	// Get opens an object. The error wraps fs.ErrNotExist if there is none.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
+	// GetRange is like Get for length bytes from offset on, which must be at least one. If the object is too short, it
+	// returns fewer or fails.
+	GetRange(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error)
 	// List returns all objects below dir, sorted by name. An empty dir is the root.
 	List(ctx context.Context, dir string) ([]Object, error)
 	// Delete removes an object if it exists.

@@ -63,6 +63,14 @@ func contract(t *testing.T, target Target, sizes ...int) {
 			t.Errorf("got %d bytes of %d, %v", len(got), size, err)
 		}
 		r.Close()
+		if size >= 3 {
+			r, err = target.GetRange(ctx, name, int64(size/3), int64(size/2))
+			must(t, err)
+			if got, err := io.ReadAll(r); err != nil || !bytes.Equal(got, data[size/3:][:size/2]) {
+				t.Errorf("got %d bytes of a range of %d, %v", len(got), size/2, err)
+			}
+			r.Close()
+		}
 		want = append(want, Object{name, int64(size)})
 	}
 	must(t, target.Put(ctx, "ab/other", strings.NewReader("x")))

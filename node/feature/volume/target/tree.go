@@ -32,7 +32,7 @@ type fileSystem interface {
 	write(ctx context.Context, name string, r io.Reader) error
 	// rename replaces to, and creates its parent directories.
 	rename(ctx context.Context, from, to string) error
-	open(ctx context.Context, name string) (io.ReadCloser, error)
+	open(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error)
 	readDir(ctx context.Context, name string) ([]fs.FileInfo, error)
 	// remove removes a file or an empty directory.
 	remove(ctx context.Context, name string) error
@@ -53,6 +53,9 @@ func (t tree) Put(ctx context.Context, name string, r io.Reader) error {
 	t.removeAbandoned(ctx, partial) // also after a failure, because they may have filled the disk
 	if err == nil {
 		err = t.rename(ctx, partial, name)
+	}
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		err = Full(err)
 	}
 	if err != nil {
 		_ = t.remove(ctx, partial) // or a later Put does
@@ -79,10 +82,14 @@ func (t tree) removeAbandoned(ctx context.Context, fresh string) {
 }
 
 func (t tree) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	return t.GetRange(ctx, name, 0, toEnd)
+}
+
+func (t tree) GetRange(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error) {
 	if err := checkName(name); err != nil {
 		return nil, err
 	}
-	f, err := t.open(ctx, name)
+	f, err := t.open(ctx, name, offset, length)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
@@ -192,8 +199,15 @@ func (d directory) sync(dir string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-func (d directory) open(_ context.Context, name string) (io.ReadCloser, error) {
-	return disk.OpenIn(d.Root, name, os.O_RDONLY, 0)
+func (d directory) open(_ context.Context, name string, offset, length int64) (io.ReadCloser, error) {
+	f, err := disk.OpenIn(d.Root, name, os.O_RDONLY, 0)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := f.Seek(offset, io.SeekStart); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return Limit(f, length), nil
 }
 
 func (d directory) remove(_ context.Context, name string) error {

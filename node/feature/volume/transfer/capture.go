@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/capture"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -19,6 +21,8 @@ const CaptureFormat = 6
 type captureJob struct {
 	Places      []Place `json:"places,omitempty"`
 	AlwaysPause bool    `json:"always_pause,omitempty"`
+	// Known is set for an incremental capture. It has the number of each place's stamps, with which the input begins.
+	Known []int `json:"known,omitempty"`
 	// Scratch lists the directories that may hold the local copy. The node sets it.
 	Scratch []string `json:"scratch,omitempty"`
 	// Freezers has the control files of the cgroups to thaw.
@@ -30,6 +34,9 @@ type CaptureOptions struct {
 	// Places must be on one node. Archives has a writer for each.
 	Places   []Place
 	Archives []io.Writer
+	// Known, if set, has capture.Volume.Known for each place. The archives then omit content, as package tarstream
+	// describes.
+	Known [][]capture.Stamp
 	// Record is that of Options.
 	Record bool
 	// App is the app whose health checks are suspended during a pause, because they may depend on a paused service.
@@ -62,17 +69,24 @@ func Capture(ctx context.Context, h *feature.Host, node topology.Node, o Capture
 		Options: Options{Record: o.Record},
 		Capture: captureJob{Places: o.Places, AlwaysPause: o.Stop != nil},
 	}
+	for _, stamps := range o.Known {
+		j.Capture.Known = append(j.Capture.Known, len(stamps))
+	}
 	s, err := h.Open(ctx, node.ID, streamName, j)
 	if err != nil {
 		return c, err
 	}
+	var sending sync.WaitGroup
+	defer sending.Wait()
 	defer s.Close()
+	sending.Go(func() { sendStamps(s, o.Known) }) // the node may refuse the job before it has read them
 	p := &servicePause{host: h, CaptureOptions: o}
 	defer p.end()
 
 	err = readFrames(s, func(f frame) (err error) {
 		switch {
 		case f.kind == framePause:
+			sending.Wait()
 			if err = p.begin(ctx); err == nil {
 				_, err = s.Write([]byte{framePause})
 			}
@@ -86,6 +100,25 @@ func Capture(ctx context.Context, h *feature.Host, node topology.Node, o Capture
 		return err
 	})
 	return c, causeIfFailed(ctx, err)
+}
+
+// sendStamps writes the input of an incremental capture. If that fails, so does reading the capture's output.
+func sendStamps(out io.Writer, known [][]capture.Stamp) {
+	buffered := bufio.NewWriterSize(out, maxFrame)
+	for _, stamps := range known {
+		for i := range stamps {
+			_, _ = buffered.Write(stamps[i][:])
+		}
+	}
+	_ = buffered.Flush()
+}
+
+// stampBytes returns the size of what sendStamps writes.
+func (j captureJob) stampBytes() (total int64) {
+	for _, count := range j.Known {
+		total += int64(count) * int64(len(capture.Stamp{}))
+	}
+	return total
 }
 
 // servicePause is the master's part of a pause.

@@ -43,7 +43,12 @@ func (j job) capture(ctx context.Context, in io.Reader, out io.Writer) error {
 	r.spool.Out = progressWriter{out, r.progress}
 	defer r.spool.Close()
 	r.data = bufio.NewWriterSize(&r.spool, 2*maxFrame)
-	go r.readAnswers(in)
+	input := bufio.NewReader(in)
+	known, err := readStamps(input, j.Capture.Known)
+	if err != nil {
+		return api.Interruptedf("the master did not send the list of unchanged files: %w", err).WithHint("try again")
+	}
+	go r.readAnswers(input)
 
 	var volumes []capture.Volume
 	var packers []*packer
@@ -53,9 +58,13 @@ func (j job) capture(ctx context.Context, in io.Reader, out io.Writer) error {
 			return err
 		}
 		defer v.Dir.Close()
-		archive := newPacker(placeWriter{out: r.data, place: i})
+		if v.Incremental = i < len(known); v.Incremental {
+			v.Known = known[i]
+		}
+		frames := placeWriter{out: r.data, place: i}
+		archive := newPacker(frames)
 		if j.Options.Record {
-			if err := exportRecord(p.Path, archive.out); err != nil {
+			if err := exportRecord(p.Path, frames); err != nil {
 				return err
 			}
 		}
@@ -84,6 +93,20 @@ func (j job) capture(ctx context.Context, in io.Reader, out io.Writer) error {
 		}
 	}
 	return r.data.Flush()
+}
+
+// readStamps is the inverse of sendStamps.
+func readStamps(in io.Reader, counts []int) (known [][]capture.Stamp, _ error) {
+	for _, count := range counts {
+		stamps := make([]capture.Stamp, count)
+		for i := range stamps {
+			if _, err := io.ReadFull(in, stamps[i][:]); err != nil {
+				return nil, err
+			}
+		}
+		known = append(known, stamps)
+	}
+	return known, nil
 }
 
 func (r *captureRun) readAnswers(in io.Reader) {

@@ -52,7 +52,7 @@ func (n local) capture(ctx context.Context, j job, s io.ReadWriter) error {
 		r := &relay{local: n, master: bufio.NewReadWriter(bufio.NewReader(s), bufio.NewWriterSize(s, maxFrame))}
 		r.ctx, r.cancel = context.WithCancelCause(ctx)
 		defer r.cancel(nil)
-		resolved := captureJob{AlwaysPause: j.Capture.AlwaysPause, Scratch: []string{n.PodmanRoot}}
+		resolved := captureJob{AlwaysPause: j.Capture.AlwaysPause, Known: j.Capture.Known, Scratch: []string{n.PodmanRoot}}
 		for _, p := range j.Capture.Places {
 			path, err := n.find(ctx, p)
 			if err != nil {
@@ -98,6 +98,9 @@ func (r *relay) run(j job) error {
 	defer r.endPause()
 	defer context.AfterFunc(r.ctx, r.endPause)() // a write to the master may block
 
+	if _, err := io.CopyN(answers, r.master, j.Capture.stampBytes()); err != nil {
+		_ = answers.Close() // the command then fails, unless it has already
+	}
 	err := readFrames(frames, r.handle)
 	if err != nil && r.ctx.Err() == nil && len(r.freezers) > 0 { // the command may have been killed with its guard
 		thaw := job{Do: doThaw, Capture: captureJob{Freezers: r.freezers}}

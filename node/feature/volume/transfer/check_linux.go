@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"piccolo.io/piccolo/node/feature/volume/capture"
+	"piccolo.io/piccolo/node/feature/volume/tarstream"
 )
 
 // Check reads an exported archive, which may be compressed, to its end. It fails if the archive is damaged or exceeds
@@ -17,7 +18,7 @@ func Check(in io.Reader) (files int, size int64, err error) {
 		return 0, 0, err
 	}
 	defer plain.Close()
-	for archive := tar.NewReader(strictEOF{plain}); ; {
+	for archive := tarstream.NewReader(plain); ; {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
 			_, err = io.Copy(io.Discard, plain) // verifies the checksum of a compressed archive
@@ -25,23 +26,32 @@ func Check(in io.Reader) (files int, size int64, err error) {
 		} else if err != nil {
 			return 0, 0, err
 		}
-		revises := revisionOf(h)
-		if revises.replaces != capture.NoContent {
-			files--
-			size -= revises.replaces
+		if err := CheckEntry(h); err != nil {
+			return 0, 0, fmt.Errorf("%.200q: %w", h.Name, err)
 		}
-		switch _, err = new(extractor).localPath(h.Name); {
-		case err != nil, revises.deleted:
-		case h.Size > maxFile:
-			err = fmt.Errorf("the file is too large: the limit is %d TiB", maxFile>>40)
-		case h.Typeflag == tar.TypeDir:
-			_, err = attributeRecords(h)
-		case h.Typeflag == tar.TypeReg:
+		revises := tarstream.RevisionOf(h)
+		if revises.Replaces != capture.NoContent {
+			files--
+			size -= revises.Replaces
+		}
+		if h.Typeflag == tar.TypeReg && !revises.Deleted {
 			files++
 			size += h.Size
 		}
-		if err != nil {
-			return 0, 0, fmt.Errorf("%.200q: %w", h.Name, err)
-		}
 	}
+}
+
+// CheckEntry returns an error if an entry of an archive exceeds the limits of Stage.
+func CheckEntry(h *tar.Header) error {
+	if _, err := new(extractor).localPath(h.Name); err != nil {
+		return err
+	}
+	if h.Size > maxFile {
+		return fmt.Errorf("the file is too large: the limit is %d TiB", maxFile>>40)
+	}
+	if h.Typeflag != tar.TypeDir {
+		return nil
+	}
+	_, err := attributeRecords(h)
+	return err
 }

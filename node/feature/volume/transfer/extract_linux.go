@@ -21,6 +21,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/tarstream"
 	"piccolo.io/piccolo/node/host/disk"
 )
 
@@ -101,20 +102,6 @@ func decompress(in io.Reader) (io.ReadCloser, error) {
 	return io.NopCloser(r), nil
 }
 
-// strictEOF turns EOF into an error. Package tar would accept an archive that is cut off between two entries.
-type strictEOF struct{ io.Reader }
-
-func (u strictEOF) Read(b []byte) (int, error) {
-	n, err := u.Reader.Read(b)
-	switch {
-	case !errors.Is(err, io.EOF):
-		return n, err
-	case n > 0:
-		return n, nil
-	}
-	return 0, io.ErrUnexpectedEOF
-}
-
 // extractAll extracts every entry, and then checks that only zeros follow the archive's end marker.
 func (x *extractor) extractAll(in io.Reader) error {
 	plain, err := decompress(in)
@@ -122,7 +109,7 @@ func (x *extractor) extractAll(in io.Reader) error {
 		return err
 	}
 	defer plain.Close()
-	archive := tar.NewReader(strictEOF{plain})
+	archive := tarstream.NewReader(plain)
 	found := false
 	for {
 		h, err := archive.Next()
@@ -176,7 +163,7 @@ func (x *extractor) extractEntry(h *tar.Header, content io.Reader) (written bool
 		x.collectRecord(h)
 		return false, nil
 	}
-	if h.Typeflag == typeLabel {
+	if h.Typeflag == tarstream.TypeLabel {
 		return false, nil
 	}
 	isDevice := h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock
@@ -193,7 +180,7 @@ func (x *extractor) extractEntry(h *tar.Header, content io.Reader) (written bool
 		return false, nil
 	}
 
-	if revisionOf(h).deleted {
+	if tarstream.RevisionOf(h).Deleted {
 		return false, errors.Join(x.finishDirs(h.Name), x.root.RemoveAll(h.Name))
 	}
 
@@ -335,7 +322,7 @@ func (x *extractor) writeFile(h *tar.Header, content io.Reader) (err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	// Zeros in other files stay allocated: a database reserves space that way.
-	sparse := h.Typeflag == tar.TypeGNUSparse || h.PAXRecords["GNU.sparse.major"]+h.PAXRecords["GNU.sparse.size"] != ""
+	sparse := tarstream.IsSparse(h)
 	step := len(x.buffer)
 	if sparse {
 		step = block
@@ -396,8 +383,7 @@ func (x *extractor) setAttributes(h *tar.Header) error {
 	}
 	return x.withResolvedParent(h.Name, func(name string) error {
 		for key, value := range h.PAXRecords {
-			if key, ok := strings.CutPrefix(key, xattr); ok && key != "security.selinux" {
-				key = strings.NewReplacer("%3D", "=", "%25", "%").Replace(key)
+			if key, ok := tarstream.AttributeName(key); ok && key != "security.selinux" {
 				if err := unix.Lsetxattr(name, key, []byte(value), 0); err != nil {
 					return fmt.Errorf("set attribute %.80q: %w", key, err)
 				}
@@ -413,6 +399,6 @@ func (x *extractor) setAttributes(h *tar.Header) error {
 
 // xattr starts the PAX record of an extended attribute, and acl that of an ACL in text form.
 const (
-	xattr = "SCHILY.xattr."
+	xattr = tarstream.AttributePrefix
 	acl   = "SCHILY.acl."
 )

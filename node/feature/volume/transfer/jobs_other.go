@@ -3,6 +3,7 @@
 package transfer
 
 import (
+	"archive/tar"
 	"context"
 	"errors"
 	"io"
@@ -22,5 +23,8 @@ func setCreated(string, int64) {}
 
 // Check is supported only on Linux.
 func Check(io.Reader) (files int, size int64, err error) { return 0, 0, errors.ErrUnsupported }
+
+// CheckEntry is supported only on Linux.
+func CheckEntry(*tar.Header) error { return errors.ErrUnsupported }
 
 func freeFiles(string) *int64 { return nil }

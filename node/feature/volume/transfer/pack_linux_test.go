@@ -3,6 +3,7 @@ package transfer
 import (
 	"archive/tar"
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,12 +13,17 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
+	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/feature/volume/capture"
+	"piccolo.io/piccolo/node/feature/volume/target"
 	"piccolo.io/piccolo/node/feature/volume/transfer/transfertest"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup/packs"
 )
 
 // disturb makes a random change below dir. Many of them fail, and change nothing.
@@ -57,6 +63,25 @@ func countFiles(t *testing.T, dir string) (files int, size int64) {
 	return files, size
 }
 
+// throughPacks makes an incremental backup of an archive, and returns the archive that restores it.
+func throughPacks(t *testing.T, archive []byte) []byte {
+	ctx := t.Context()
+	dir, err := target.Open(ctx, target.Config{URL: t.TempDir()})
+	must(t, err)
+	defer dir.Close()
+	key, err := clusterbackup.NewKey("home", strings.Repeat("ab", 16), time.Now())
+	must(t, err)
+	r := &packs.Repository{Target: dir, Series: "data", CheckPresent: func(context.Context) error { return nil }}
+	w, err := r.Begin(ctx, packs.Options{Recipient: key.Recipient(), Check: CheckEntry})
+	must(t, err)
+	var index, restored bytes.Buffer
+	must(t, w.Store(ctx, bytes.NewReader(archive), &index, func(int64) {}))
+	x, err := r.Open(index.Bytes(), key)
+	must(t, err)
+	must(t, x.WriteTar(ctx, &restored, ""))
+	return restored.Bytes()
+}
+
 // TestArchiveHasTheFinalState changes volumes while they are read. The first one is left alone.
 func TestArchiveHasTheFinalState(t *testing.T) {
 	t.Parallel()
@@ -89,11 +114,13 @@ func TestArchiveHasTheFinalState(t *testing.T) {
 
 	for i, dir := range dirs {
 		must(t, packers[i].close())
-		to := Place{Path: filepath.Join(t.TempDir(), "data")}
-		_, err := inProcess().Import(t.Context(), to, bytes.NewReader(archives[i].Bytes()), Options{})
-		must(t, err)
-		if got, want := transfertest.Describe(t, to.Path), transfertest.Describe(t, dir); got != want {
-			t.Errorf("volume %d was restored as:\n%s\nwant:\n%s", i, got, want)
+		for way, archive := range map[string][]byte{"directly": archives[i].Bytes(), "from packs": throughPacks(t, archives[i].Bytes())} {
+			to := Place{Path: filepath.Join(t.TempDir(), "data")}
+			_, err := inProcess().Import(t.Context(), to, bytes.NewReader(archive), Options{})
+			must(t, err)
+			if got, want := transfertest.Describe(t, to.Path), transfertest.Describe(t, dir); got != want {
+				t.Errorf("volume %d was restored %s as:\n%s\nwant:\n%s", i, way, got, want)
+			}
 		}
 		files, size, err := Check(&archives[i])
 		if wantFiles, wantSize := countFiles(t, dir); files != wantFiles || size != wantSize || err != nil {

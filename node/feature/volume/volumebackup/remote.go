@@ -20,12 +20,18 @@ const (
 	streamName = "backup-directory"
 	// maxListing limits a node's response to List, in bytes.
 	maxListing = 192 << 20
+	// fullResponse precedes the error of a Put that is a target.ErrFull, because an error loses its type on the way.
+	fullResponse = "full"
+	// rangeFormat is the format from which a node has the method "range".
+	rangeFormat = 6
 )
 
 // remote is a directory target on another node. Each call is one stream.
 type remote struct {
 	h         *feature.Host
 	node, dir string
+	// wholeOnly means that the node's release cannot send a part of an object.
+	wholeOnly bool
 }
 
 // remoteCall is a method of target.Target and its argument.
@@ -33,10 +39,14 @@ type remoteCall struct {
 	Dir    string `json:"dir"`
 	Method string `json:"method"`
 	Name   string `json:"name"`
+	// Offset and Length are set for the method "range".
+	Offset int64 `json:"offset,omitempty"`
+	Length int64 `json:"length,omitempty"`
 }
 
-func (r remote) open(ctx context.Context, method, name string) (feature.Stream, error) {
-	s, err := r.h.Open(ctx, r.node, streamName, remoteCall{r.dir, method, name})
+func (r remote) open(ctx context.Context, c remoteCall) (feature.Stream, error) {
+	c.Dir = r.dir
+	s, err := r.h.Open(ctx, r.node, streamName, c)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +70,7 @@ func (w watched) limit(call func([]byte) (int, error), b []byte) (int, error) {
 
 // call sends body, unless it is nil, and returns the response.
 func (r remote) call(ctx context.Context, method, name string, body io.Reader) ([]byte, error) {
-	s, err := r.open(ctx, method, name)
+	s, err := r.open(ctx, remoteCall{Method: method, Name: name})
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +85,7 @@ func (r remote) call(ctx context.Context, method, name string, body io.Reader) (
 	}
 	response, cause := io.ReadAll(io.LimitReader(s, maxListing))
 	if cause != nil { // explains a failed write too
-		return nil, cause
+		return response, cause
 	}
 	return response, err
 }
@@ -92,13 +102,30 @@ func (s *sink) Write(b []byte) (n int, _ error) {
 }
 
 func (r remote) Put(ctx context.Context, name string, body io.Reader) error {
-	_, err := r.call(ctx, "put", name, body)
+	response, err := r.call(ctx, "put", name, body)
+	if err != nil && string(response) == fullResponse {
+		return target.Full(err)
+	}
 	return err
 }
 
 // Get reports a missing object only when it is read.
 func (r remote) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	return r.open(ctx, "get", name)
+	return r.open(ctx, remoteCall{Method: "get", Name: name})
+}
+
+func (r remote) GetRange(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error) {
+	if !r.wholeOnly {
+		return r.open(ctx, remoteCall{Method: "range", Name: name, Offset: offset, Length: length})
+	}
+	whole, err := r.Get(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := io.CopyN(io.Discard, whole, offset); err != nil {
+		return nil, errors.Join(err, whole.Close())
+	}
+	return target.Limit(whole, length), nil
 }
 
 func (r remote) List(ctx context.Context, dir string) (list []target.Object, err error) {
@@ -151,7 +178,11 @@ func (c remoteCall) serve(ctx context.Context, s io.ReadWriter) error {
 	defer func() { _ = t.Close() }() // every write has already reported its outcome
 	switch c.Method {
 	case "put":
-		return t.Put(ctx, c.Name, s)
+		err := t.Put(ctx, c.Name, s)
+		if errors.Is(err, target.ErrFull) {
+			_, _ = io.WriteString(s, fullResponse) // err is the cause
+		}
+		return err
 	case "delete":
 		return t.Delete(ctx, c.Name)
 	case "warning":
@@ -164,12 +195,20 @@ func (c remoteCall) serve(ctx context.Context, s io.ReadWriter) error {
 		}
 		return json.NewEncoder(s).Encode(list)
 	case "get":
-		r, err := t.Get(ctx, c.Name)
+		return sendTo(s)(t.Get(ctx, c.Name))
+	case "range":
+		return sendTo(s)(t.GetRange(ctx, c.Name, c.Offset, c.Length))
+	}
+	return errors.ErrUnsupported
+}
+
+// sendTo returns a function that copies an opened object to w, or passes on its error.
+func sendTo(w io.Writer) func(io.ReadCloser, error) error {
+	return func(r io.ReadCloser, err error) error {
 		if err != nil {
 			return err
 		}
-		_, err = io.Copy(s, r)
+		_, err = io.Copy(w, r)
 		return errors.Join(err, r.Close())
 	}
-	return errors.ErrUnsupported
 }

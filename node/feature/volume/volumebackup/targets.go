@@ -192,7 +192,7 @@ func (s *Service) connect(ctx context.Context, r record) (*Store, error) {
 		return st, err
 	}
 	node, err := s.h.Cluster.Node(r.Node)
-	st.target = remote{h: s.h, node: node.ID, dir: r.URL}
+	st.target = remote{h: s.h, node: node.ID, dir: r.URL, wholeOnly: node.Format < rangeFormat}
 	return st, err
 }
 

@@ -1,0 +1,174 @@
+package packs
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+
+	"github.com/klauspost/compress/zstd"
+
+	"piccolo.io/piccolo/node/api/clusterbackup"
+	"piccolo.io/piccolo/node/feature/volume/tarstream"
+)
+
+// maxEntry is the size of the largest chunk as a tar entry.
+const maxEntry = tarstream.Block + maxChunk
+
+// newEncoder returns an encoder that uses one core and a few megabytes. It adds no checksums, because age has those.
+func newEncoder(out io.Writer) (*zstd.Encoder, error) {
+	return zstd.NewWriter(out, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
+		zstd.WithWindowSize(512<<10), zstd.WithLowerEncoderMem(true), zstd.WithEncoderCRC(false))
+}
+
+func newDecoder(in io.Reader) (*zstd.Decoder, error) {
+	return zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
+		zstd.WithDecoderMaxMemory(2*maxEntry))
+}
+
+// framer compresses each chunk as a zstd frame of its own, which holds one tar entry. The frames of a pack together are
+// therefore an ordinary archive, and yet each can be read alone.
+type framer struct {
+	encoder *zstd.Encoder
+	decoder *zstd.Decoder
+	// entry has room for a header before the chunk.
+	entry, frame []byte
+}
+
+func newFramer() (f *framer, err error) {
+	f = new(framer)
+	if f.encoder, err = newEncoder(nil); err != nil {
+		return nil, err
+	}
+	f.decoder, err = newDecoder(nil)
+	return f, err
+}
+
+// read reads the next chunk, which has the given size. The result is valid until the next call.
+func (f *framer) read(content io.Reader, size int) ([]byte, error) {
+	length := tarstream.Block + size + tarstream.Padding(int64(size))
+	if cap(f.entry) < length {
+		capacity := min(2*length, maxEntry)
+		f.entry = make([]byte, capacity)
+		f.frame = make([]byte, f.encoder.MaxEncodedSize(capacity))
+	}
+	f.entry = f.entry[:length]
+	data := f.entry[tarstream.Block:]
+	clear(data[size:])
+	_, err := io.ReadFull(content, data[:size])
+	return data[:size], err
+}
+
+// compress returns the frame of the chunk that read has returned. It checks that the frame decodes, because the leader
+// cannot decrypt a pack later.
+func (f *framer) compress(id chunkID, size int) ([]byte, error) {
+	header := &tar.Header{Format: tar.FormatUSTAR, Name: hex.EncodeToString(id[:]), Mode: 0o600, Size: int64(size)}
+	if err := tar.NewWriter(bytes.NewBuffer(f.entry[:0])).WriteHeader(header); err != nil {
+		return nil, err
+	}
+	f.frame = f.encoder.EncodeAll(f.entry, f.frame[:0])
+
+	expected := &comparer{rest: f.entry}
+	err := f.decoder.Reset(bytes.NewReader(f.frame))
+	if err == nil {
+		_, err = f.decoder.WriteTo(expected)
+	}
+	if err != nil || len(expected.rest) > 0 {
+		return nil, errors.New("the data changed in the leader's memory while it was compressed")
+	}
+	return f.frame, nil
+}
+
+// end returns the frame with the end marker of a tar archive.
+func (f *framer) end() []byte { return f.encoder.EncodeAll(make([]byte, 2*tarstream.Block), nil) }
+
+// comparer accepts only the bytes in rest.
+type comparer struct{ rest []byte }
+
+func (c *comparer) Write(b []byte) (int, error) {
+	var equal bool
+	if c.rest, equal = bytes.CutPrefix(c.rest, b); !equal {
+		return 0, io.ErrShortWrite
+	}
+	return len(b), nil
+}
+
+// upload is a pack that is being streamed to the target.
+type upload struct {
+	table
+	// number is its position in the writer's list, and length that of its frames so far.
+	number, length uint32
+	// sealed leads through the hash and the pipe to the target, whose result arrives on done.
+	sealed io.WriteCloser
+	hash   hash.Hash
+	pipe   *io.PipeWriter
+	done   chan error
+	// weighed is the weight of the table, which is discarded once the pack is finished.
+	weighed int64
+}
+
+func (r *Repository) startUpload(ctx context.Context, recipient string, number uint32) (*upload, error) {
+	in, out := io.Pipe()
+	u := &upload{number: number, hash: sha256.New(), pipe: out, done: make(chan error, 1)}
+	u.name = packName(randomHex(packNameLength))
+	go func() {
+		err := r.Target.Put(ctx, r.packPath(u.name), in)
+		if err != nil {
+			err = fmt.Errorf("cannot upload a pack: %w", err)
+		}
+		_ = in.CloseWithError(err)
+		u.done <- err
+	}()
+	var err error
+	if u.sealed, err = clusterbackup.Encrypt(u, recipient); err != nil {
+		return nil, u.abort(err)
+	}
+	return u, nil
+}
+
+// Write receives the encrypted pack.
+func (u *upload) Write(b []byte) (int, error) {
+	u.hash.Write(b)
+	u.size += int64(len(b))
+	return u.pipe.Write(b)
+}
+
+// add appends the frame of a chunk.
+func (u *upload) add(id chunkID, frame []byte) (chunk, error) {
+	c := chunk{id: id, pack: u.number, offset: u.length, length: uint32(len(frame))}
+	u.chunks = append(u.chunks, c)
+	u.length += c.length
+	_, err := u.sealed.Write(frame)
+	return c, err
+}
+
+// abort discards the pack, and returns the error of the upload.
+func (u *upload) abort(cause error) error {
+	_ = u.pipe.CloseWithError(cause)
+	return cmp.Or(<-u.done, cause)
+}
+
+// finishUpload completes a pack with the frame end, reads it back, and only then writes its table.
+func (r *Repository) finishUpload(ctx context.Context, key secret, u *upload, end []byte) error {
+	_, err := u.sealed.Write(end)
+	if err = cmp.Or(err, u.sealed.Close()); err != nil {
+		return u.abort(err)
+	}
+	_ = u.pipe.Close()
+	if err := <-u.done; err != nil {
+		return err
+	}
+	u.hash.Sum(u.sum[:0])
+	if err := r.verify(ctx, u.packInfo); errors.Is(err, ErrDamaged) {
+		return fmt.Errorf("the target did not return what it had accepted: %s: %w", r.packPath(u.name), err)
+	} else if err != nil {
+		return err
+	}
+	return r.putTable(ctx, key, &u.table)
+}
