@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup/packs"
 	"piccolo.io/piccolo/scripts/lab"
 )
 
@@ -214,8 +215,9 @@ func (v *vault) backUp() {
 	})
 	v.piccolo(master, ok(`shop/db +nas .* ok`), "backup now shop/db")
 	v.query(master, "insert into orders values (0)", "")
-	control := v.host(`mkdir opened; age -d -i recovery.key "$(ls nas/c-*/volumes/shop/db/*.age | tail -1)" | zstd -d | tar x -C opened
-		ls opened/data; grep -c . opened/data/PG_VERSION`)
+	control := v.host(`export key=$PWD/recovery.key index=$(ls "$PWD"/nas/c-*/volumes/shop/db/*.age | tail -1)
+		export packs=$(echo "$PWD"/nas/c-*/packs/volumes/shop/db/data)
+		mkdir opened; cd opened; bash -c "$1"; ls data; grep -c . data/PG_VERSION`, packs.Recipe)
 	if !strings.Contains(control, "pg_wal") || strings.Contains(control, "postmaster.pid") {
 		v.t.Errorf("the archive does not have a stopped database: %s", control)
 	}
@@ -229,7 +231,7 @@ func (v *vault) refuseBadBackups() {
 	archive := v.host(`f=$(ls nas/c-*/volumes/shop/db/*.age | tail -1); cp "$f" genuine; echo "$f"`)
 	for _, damage := range []string{
 		`truncate -s -1 "$1"`,
-		`printf altered | dd of="$1" bs=1 seek=70000 conv=notrunc status=none`,
+		`printf altered | dd of="$1" bs=1 seek=7000 conv=notrunc status=none`,
 		`tar c s3.json | zstd | age -r "$(age-keygen -y recovery.key)" >"$1"`,
 	} {
 		v.host(damage, archive)
@@ -237,6 +239,9 @@ func (v *vault) refuseBadBackups() {
 		v.piccolo(master, fails(4, "incomplete or was altered"), "volume restore shop/db --as bad"+withKey)
 		v.host(`cp genuine "$1"`, archive)
 	}
+	v.host(`mv nas/c-*/packs/volumes/shop/db/data aside`)
+	v.piccolo(master, fails(4, "is in pack .* missing or damaged"), "volume restore shop/db --yes"+withKey)
+	v.host(`cd nas/c-*/packs/volumes/shop/db; mv "$OLDPWD/aside" data`)
 	v.same(before, v.running(v.Board(2)))
 	v.Board(2).Exec("sh", "-ec", `cd /var/lib/containers; fallocate -l $(($(df -B1 --output=avail . | tail -1) - 120000000)) full`)
 	v.piccolo(master, fails(4, "not enough disk space"), "volume restore shop/db --yes"+withKey)

@@ -23,7 +23,7 @@ func TestBackupToDirectory(t *testing.T) {
 	c.piccolo(b, ok(`notes/data +usb .* ok`), "backup now notes")
 	b.WriteFile(file, "second")
 	b.Exec("sh", "-ec", "head -c 5M /dev/urandom >"+file+".large")
-	c.piccolo(b, fails(4, "no space left on device"), "backup now notes")
+	c.piccolo(b, fails(4, "target usb has no room", "no space left on device"), "backup now notes")
 	b.Exec("sh", "-ec", `cd /mnt/usb/c-*/volumes/notes/data; cp *.age /root/intact; truncate -s -1 *.age`)
 	c.piccolo(b, fails(4, "incomplete or was altered"), restore)
 	c.expect(b, ok("^second$"), "cat", file)

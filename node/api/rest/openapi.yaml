@@ -2866,7 +2866,8 @@ components:
       additionalProperties: false
       description: One backup on a target.
       properties:
-        bytes: {type: integer}
+        added: {type: integer}
+        bytes: {description: '`bytes` is the size of all objects that it needs, which other backups may share. `added` is the part that it uploaded, if it is incremental.', type: integer}
         deleted: {description: '`deleted` means that it is the backup of an earlier volume of the same name.', type: boolean}
         inconsistent: {description: '`inconsistent` is the reason why the volume may never have had the state in the archive.', type: string}
         name: {description: '`name` is the file''s path in the cluster''s directory on the target.', type: string}
@@ -2935,6 +2936,7 @@ components:
         changed: {description: '`changed` means that files changed while `archive` was made, and no pause prevented that. `archive` has the cause.', type: boolean}
         disk_bytes: {description: '`disk_bytes` is the size of the newest backup of a protected volume''s disk: its base and all later writes. It is absent until the current leader has backed up the disk.', type: integer}
         error: {description: '`error` is the reason why the last attempt failed.', type: string}
+        lacks: {description: '`lacks` describes what a cluster that is restored from this backup would need, and no registry has.', items: {type: string}, type: array}
         last: {description: '`last` is when the data was last uploaded or found unchanged.', format: date-time, type: string}
         late: {type: boolean}
         name: {description: '`name` is APP/VOLUME or "cluster".', type: string}

@@ -74,6 +74,7 @@ func TestBackupAndExportPauseOnlyWritersOfChangedData(t *testing.T) {
 	if s := backUp(ctx); s.Archive.Pause != 0 || wasPaused(t, service) {
 		t.Errorf("unchanged data was paused: %+v", s)
 	}
+	fill()
 	var once sync.Once
 	s := backUp(op.WithProgress(ctx, func(p op.Progress) {
 		if p.Done > 1<<20 {

@@ -245,6 +245,14 @@ func (s *server) restoreRemaining(ctx context.Context, p auth.Principal, plan re
 
 	var others []Restored
 	var failures []error
+	if r.All && s.backups.LacksImages() {
+		if plan.HasKey {
+			if r.Key, err = operation.Secret(ctx, "the recovery key"); err != nil {
+				return err
+			}
+		}
+		others, failures = s.restoreImages(ctx, r)
+	}
 	for len(plain)+len(mirrored) > 0 {
 		if err := operation.Save(ctx, j); err != nil {
 			return err
@@ -408,9 +416,6 @@ func (x *restore) run(ctx context.Context) (err error) {
 	defer x.files.close()
 	for _, p := range x.parts {
 		if err := x.checkPathNotShared(x.to.ID, p.Place, x.together...); err != nil && x.As == "" {
-			return err
-		}
-		if err := p.source.CheckNode(x.to); err != nil {
 			return err
 		}
 		// A damaged backup must not even stop a service or create a volume.

@@ -272,9 +272,6 @@ func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done R
 				continue
 			}
 		}
-		if err := b.CheckNode(to); err != nil {
-			return err
-		}
 		if err := files.prepare(ctx, b); err != nil {
 			return err
 		}

@@ -71,7 +71,7 @@ func (u *unpacker) stage(
 	}
 	err = b.Read(ctx, func(r io.Reader) (err error) {
 		text := fmt.Sprintf("restoring %s/%s on %s", b.Volume.App, b.Volume.Name, u.to.Name)
-		r = io.TeeReader(r, op.Counting(ctx, text, b.Bytes, io.Discard))
+		r = io.TeeReader(r, op.Counting(ctx, text, b.ReadSize(), io.Discard))
 		staged, err = transfer.On(u.s.Host, u.to.ID).Stage(ctx, into, r, b.Options)
 		return err
 	})

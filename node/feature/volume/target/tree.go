@@ -23,7 +23,8 @@ const (
 	abandonedAfter = 24 * time.Hour
 	// fatType is Linux's MSDOS_SUPER_MAGIC.
 	fatType, maxFATFile = 0x4d44, 4<<30 - 1
-	fatLimit            = "FAT32 cannot store a backup of 4 GiB or more: format the disk with ext4 or exFAT"
+	fatLimit            = "FAT32 cannot store the backup of a protected volume of 4 GiB or more: " +
+		"format the disk with ext4 or exFAT"
 )
 
 // fileSystem is a local or remote directory. Names are relative to it.

@@ -53,8 +53,6 @@ type Captured struct {
 	Pause topology.Duration `json:"pause,omitempty"`
 	// Inconsistent means that files changed even during the pause, so the places may never have had this state.
 	Inconsistent bool `json:"inconsistent,omitempty"`
-	// Deletions means that an archive deletes some of its earlier entries.
-	Deletions bool `json:"deletions,omitempty"`
 }
 
 // Capture writes uncompressed tar archives with a state that all places had at one instant. The containers that can

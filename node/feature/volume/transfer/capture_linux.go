@@ -77,9 +77,6 @@ func (j job) capture(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	for _, p := range packers {
-		c.Deletions = c.Deletions || p.hasDeletions
-	}
 	text, _ := json.Marshal(c) // cannot fail
 	if err := (frame{kind: frameTaken, data: text}).writeTo(out); err != nil {
 		return err

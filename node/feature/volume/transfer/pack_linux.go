@@ -26,9 +26,8 @@ const (
 // current, and is marked for the extractor.
 type packer struct {
 	archive *tarstream.Writer
-	// deleted has the names whose last change was a deletion. hasDeletions stays set if they return.
-	deleted      map[string]bool
-	hasDeletions bool
+	// deleted has the names whose last change was a deletion.
+	deleted map[string]bool
 }
 
 func newPacker(out io.Writer) *packer {
@@ -40,7 +39,6 @@ func (p *packer) add(c capture.Change) error {
 	delete(p.deleted, c.Name)
 	if c.Deleted {
 		p.deleted[c.Name] = true
-		p.hasDeletions = true
 	}
 	h := headerOf(c)
 	for _, e := range c.Extents {

@@ -34,7 +34,10 @@ type Archive struct {
 	// Number increases with each backup of the same data. Time is that of its state, by the leader's clock.
 	Number int       `json:"number"`
 	Time   time.Time `json:"time"`
-	Bytes  int64     `json:"bytes"`
+	// Bytes is the size of all objects that it needs, which other backups may share. Added is the part that it uploaded,
+	// if it is incremental.
+	Bytes int64 `json:"bytes"`
+	Added int64 `json:"added,omitempty"`
 	// Deleted means that it is the backup of an earlier volume of the same name.
 	Deleted bool `json:"deleted,omitempty"`
 	// OldKeys is set for a backup from before the cluster got new keys. It is the cluster's directory of that time.
@@ -43,6 +46,9 @@ type Archive struct {
 	Pause topology.Duration `json:"pause,omitempty"`
 	// Inconsistent is the reason why the volume may never have had the state in the archive.
 	Inconsistent string `json:"inconsistent,omitempty"`
+
+	// incomplete means that a backup of the images lacks some.
+	incomplete bool
 }
 
 // describe adds what only the metadata in the archive's manifest says. Its name has the time at which its upload began.
@@ -50,6 +56,11 @@ func (a *Archive) describe(meta map[string]string) {
 	if taken, err := time.Parse(timeLayout, meta[metaTaken]); err == nil {
 		a.Time = taken
 	}
+	if stored, err := strconv.ParseInt(meta[metaStored], 10, 64); err == nil {
+		a.Bytes = stored
+	}
+	a.Added, _ = strconv.ParseInt(meta[metaAdded], 10, 64) // absent for a whole archive
+	a.incomplete = meta[metaIncomplete] != ""
 	pause, _ := time.ParseDuration(meta[metaPause]) // absent if there was none
 	a.Pause = topology.Duration(pause)
 	switch meta[metaChanged] {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -50,7 +51,7 @@ func Commands() []op.Command {
 	}, {
 		Path: "backup now", Args: "[VOLUME]", Usage: "back up volumes and the cluster to their targets now",
 		Help: "VOLUME is APP/VOLUME, an app, or `cluster`. The default is everything. " +
-			"Unchanged data is uploaded too.",
+			"A new backup is made even if nothing has changed.",
 		Examples: []string{"piccolo backup now", "piccolo backup now shop/pgdata"},
 		Action:   op.Table(Now, "", statusColumns(), statusRow),
 	}, {
@@ -61,7 +62,7 @@ func Commands() []op.Command {
 		Help:     "VOLUME is APP/VOLUME or `cluster`. The list includes the backups of deleted volumes of that name.",
 		Examples: []string{"piccolo backup archives shop/pgdata", "piccolo backup archives cluster --from nas"},
 		Action: op.Table(ListArchives, "No backups found.",
-			[]string{"TIME", "CREATED", "SIZE", "FILE", "NOTE"}, archiveRow),
+			[]string{"TIME", "CREATED", "SIZE", "ADDED", "FILE", "NOTE"}, archiveRow),
 	}, pruneCommand()}
 }
 
@@ -80,7 +81,10 @@ func archiveRow(a Archive) []any {
 	if a.Inconsistent != "" {
 		notes = append(notes, "inconsistent: "+a.Inconsistent)
 	}
-	return []any{a.Time.Local().Format(time.DateTime), a.Time, op.Bytes(a.Bytes), a.Name, strings.Join(notes, "; ")}
+	return []any{
+		a.Time.Local().Format(time.DateTime), a.Time, op.Bytes(a.Bytes), op.Bytes(cmp.Or(a.Added, a.Bytes)), a.Name,
+		strings.Join(notes, "; "),
+	}
 }
 
 func runStatus(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
@@ -93,12 +97,18 @@ func runStatus(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
 		Text:    "No backups are scheduled. To begin, run `piccolo backup target add`.",
 		Columns: statusColumns(),
 	}
+	var lacks []string
 	for _, s := range list {
+		lacks = append(lacks, s.Lacks...)
 		out.Rows = append(out.Rows, statusRow(s))
 		if s.pausedLong() {
 			out.Footer = append(out.Footer, "", "The backup of "+s.Name+" held up its services for "+s.pause()+". "+
 				"With `x-piccolo: {copies: 1}`, a backup needs no pause.")
 		}
+	}
+	if slices.Sort(lacks); len(lacks) > 0 {
+		out.Footer = append(out.Footer, "", "The cluster's backup lacks: "+strings.Join(slices.Compact(lacks), ", ")+
+			". It has the images that you send with `piccolo image push`.")
 	}
 	st, _ := api.GetStatus.Call(ctx, c, op.None{}) // the table is useful without it
 	if names := append(st.Unprotected, st.Unsaved...); len(names) > 0 {

@@ -118,7 +118,26 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r PruneRequest) (
 		return repeated
 	})
 	out.Deleted = len(old)
-	return out, st.Delete(ctx, old...)
+	if err := st.Delete(ctx, old...); err != nil {
+		return out, err
+	}
+	return out, s.sweepAll(ctx, st, Dir(t.data.App, t.data.Name), r.Deleted)
+}
+
+// sweepAll deletes the unneeded packs in dir, and with former also those from before the cluster got new keys.
+func (s *Service) sweepAll(ctx context.Context, st *Store, dir string, former bool) error {
+	if err := st.sweep(ctx, dir); err != nil || !former {
+		return err
+	}
+	stores, err := s.formerStores(ctx, st)
+	for _, old := range stores {
+		if used, listErr := old.hasMarker(ctx, old.root); used {
+			err = cmp.Or(err, old.sweep(ctx, dir))
+		} else {
+			err = cmp.Or(err, listErr)
+		}
+	}
+	return err
 }
 
 // deletedSpans returns the spans of the earlier volumes with the name of t, except those of a disk that is still

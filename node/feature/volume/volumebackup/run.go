@@ -8,12 +8,14 @@ import (
 	"io"
 	"maps"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup/packs"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -33,8 +35,15 @@ const (
 	// metaChanged is set if files changed while they were archived: to changedOutside despite a pause, and to "true"
 	// on a node that cannot pause.
 	metaChanged, changedOutside = "changed", "outside"
-	// metaTaken, metaPause and metaDeletions are from transfer.Captured. Backups before format 6 lack them.
-	metaTaken, metaPause, metaDeletions = "taken", "pause", "deletions"
+	// metaTaken and metaPause are from transfer.Captured. Backups before format 6 lack them.
+	metaTaken, metaPause = "taken", "pause"
+	// metaIndex is set if the object is an index instead of a whole archive. metaStored and metaAdded then have
+	// Archive.Bytes and Archive.Added.
+	metaIndex, metaStored, metaAdded = "index", "stored", "added"
+	// metaSettled is set if no file can have changed without changing the fingerprint, as a write through mmap may.
+	metaSettled = "settled"
+	// metaIncomplete is set if a backup of the images lacks some.
+	metaIncomplete = "incomplete"
 )
 
 // gcPercent is the GC target percentage during a backup, whose stream would otherwise fill the heap with spent buffers.
@@ -61,21 +70,34 @@ type upload struct {
 	// made is the new archive, and into its directory.
 	made Archive
 	into string
-	// stored describes the uploaded object of a volume.
+	// stored describes the uploaded index, and writer stores its packs.
 	stored Manifest
+	writer *packs.Writer
+	// settled is the manifest of the newest backup, if that is certain to have the present state.
+	settled Manifest
+	// damage is what is wrong with the backup that was the newest before the attempt.
+	damage error
+	// blobs has the sizes of the images' blobs, by digest.
+	blobs map[string]int64
 }
+
+func (u *upload) newest() Archive { return u.list[len(u.list)-1] }
+
+// incremental reports whether the backups of a task without a disk consist of an index and packs.
+func (t task) incremental() bool { return t.name != clusterName }
 
 func (t task) dir() string {
 	if t.name == clusterName {
 		return clusterDir
+	} else if t.name == imagesName {
+		return imagesDir
 	} else if t.protected() {
 		return t.disk
 	}
 	return Dir(t.data.App, t.data.Name)
 }
 
-// attemptArchives makes archives of the changed volumes of a group, or with force of all. It then deletes the expired
-// ones.
+// attemptArchives backs up the changed volumes of a group, or with force all. The images follow the cluster's backup.
 func (s *Service) attemptArchives(ctx context.Context, group []task, force bool) error {
 	defer debug.SetGCPercent(debug.SetGCPercent(gcPercent))
 	st, err := s.Open(ctx, group[0].To)
@@ -83,28 +105,55 @@ func (s *Service) attemptArchives(ctx context.Context, group []task, force bool)
 		return err
 	}
 	defer st.Close()
+	if _, err := s.updateArchives(ctx, st, group, force); err != nil || group[0].name != clusterName {
+		return err
+	}
+	return s.attemptImages(ctx, st, group[0])
+}
 
+// updateArchives makes the backups that a group needs, deletes the expired ones, and reads some packs back. If those are
+// damaged, it repairs the newest backup at once. It returns the uploads if each has a current backup.
+func (s *Service) updateArchives(ctx context.Context, st *Store, group []task, force bool) ([]*upload, error) {
+	uploads, err := s.makeArchives(ctx, st, group, force)
+	if err != nil {
+		return nil, err
+	}
+	foundDamage := false
+	for _, u := range uploads {
+		if u.damage != nil {
+			s.reportDamage(u, u.damage.Error())
+		}
+		err = cmp.Or(err, s.expire(ctx, st, u))
+		if u.incremental() {
+			found, scrubErr := s.scrub(ctx, st, u)
+			foundDamage = foundDamage || found
+			err = cmp.Or(err, scrubErr)
+		}
+	}
+	if !foundDamage {
+		return uploads, err
+	}
+	repaired, repairErr := s.makeArchives(ctx, st, group, false)
+	for _, u := range repaired {
+		err = cmp.Or(err, u.series.Finish(ctx, st))
+	}
+	return repaired, cmp.Or(Explain(repairErr, "its backup is damaged, and cannot be replaced"), err)
+}
+
+// makeArchives makes new backups of the members of a group that have changed, or with force of all.
+func (s *Service) makeArchives(ctx context.Context, st *Store, group []task, force bool) (_ []*upload, err error) {
 	var uploads, changed, unchanged []*upload
 	for _, t := range group {
-		series, l, err := s.listSeries(ctx, st, t)
+		u, err := s.prepareUpload(ctx, st, t)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		u := &upload{task: t, series: series, list: parseArchives(l.Complete), partial: parseArchives(l.Partial)}
-		s.withState(t, func(st *state) { u.next = st.Archive.Number + 1 })
-		if len(u.list) > 0 {
-			u.next = max(u.next, u.list[len(u.list)-1].Number+1)
-		}
-		if t.name != clusterName {
-			if u.spans, err = st.splitIntoSpans(ctx, series.Dir, u.list); err != nil {
-				return err
-			}
-		}
-		if err := s.describeData(ctx, u); err != nil {
-			return err
+		current, err := u.isCurrent(ctx, st, s.h.Now())
+		if err != nil {
+			return nil, err
 		}
 		uploads = append(uploads, u)
-		if !force && u.unchanged(ctx, st, s.h.Now()) {
+		if current && !force {
 			unchanged = append(unchanged, u)
 		} else {
 			changed = append(changed, u)
@@ -119,30 +168,56 @@ func (s *Service) attemptArchives(ctx context.Context, group []task, force bool)
 		err = s.uploadAndVerify(ctx, st, changed, unchanged)
 	}
 	if errors.Is(err, errNotUnchanged) {
-		return s.attemptArchives(ctx, group, true)
+		return s.makeArchives(ctx, st, group, true)
 	} else if err != nil {
-		return err
+		return nil, discardFailed(ctx, st, uploads, err)
 	}
-
 	for _, u := range uploads {
-		now := s.h.Now()
-		newest := u.list[len(u.list)-1]
 		s.withState(u.task, func(st *state) {
-			st.Archive = newest
-			st.Changed = newest.Inconsistent != ""
+			st.Archive = u.newest()
+			st.Changed = u.newest().Inconsistent != ""
 		})
-		old, expiryErr := st.expiredOf(ctx, u.series, u.list, now, u.every())
-		for _, a := range u.partial {
-			if u.series.partialExpired(a, newest, now) {
-				old = append(old, a.Name)
-			}
-		}
-		finishErr := u.series.Finish(ctx, st)
-		deleteErr := st.Delete(ctx, old...)
-		pruneErr := Explain(cmp.Or(expiryErr, deleteErr), "the backup is stored, but older ones cannot be removed")
-		err = cmp.Or(err, finishErr, pruneErr)
 	}
-	return err
+	return uploads, nil
+}
+
+// prepareUpload lists the backups of a task, and describes its data.
+func (s *Service) prepareUpload(ctx context.Context, st *Store, t task) (*upload, error) {
+	series, l, err := s.listSeries(ctx, st, t)
+	if err != nil {
+		return nil, err
+	}
+	u := &upload{task: t, series: series, list: parseArchives(l.Complete), partial: parseArchives(l.Partial)}
+	s.withState(t, func(st *state) { u.next = st.Archive.Number + 1 })
+	if len(u.list) > 0 {
+		u.next = max(u.next, u.newest().Number+1)
+	}
+	if t.incremental() {
+		if u.spans, err = st.splitIntoSpans(ctx, series.Dir, u.list); err != nil {
+			return nil, err
+		}
+	}
+	return u, s.describeData(ctx, u)
+}
+
+// expire ends a successful attempt, and deletes the expired backups and the packs that only they needed.
+func (s *Service) expire(ctx context.Context, st *Store, u *upload) error {
+	finishErr := u.series.Finish(ctx, st)
+	if u.newest().incomplete { // an older backup may have what it lacks
+		return finishErr
+	}
+	now := s.h.Now()
+	old, err := st.expiredOf(ctx, u.series, u.list, now, u.every())
+	for _, a := range u.partial {
+		if u.series.partialExpired(a, u.newest(), now) {
+			old = append(old, a.Name)
+		}
+	}
+	err = cmp.Or(err, st.Delete(ctx, old...))
+	if err == nil && u.incremental() {
+		err = st.sweep(ctx, u.series.Dir)
+	}
+	return cmp.Or(finishErr, Explain(err, "the backup is stored, but older ones cannot be removed"))
 }
 
 // describeData finds the data, and sets u.meta from its current state.
@@ -151,6 +226,9 @@ func (s *Service) describeData(ctx context.Context, u *upload) error {
 		revision, err := s.h.Store.Revision(ctx)
 		u.meta = map[string]string{metaVersion: strconv.FormatInt(revision, 10)}
 		return err
+	} else if u.name == imagesName {
+		s.describeImages(u)
+		return nil
 	}
 
 	v, err := s.places.Find(u.name)
@@ -177,7 +255,7 @@ func (s *Service) describeData(ctx context.Context, u *upload) error {
 		err = s.recordLocation(ctx, u.data, node.ID)
 	}
 	u.meta = map[string]string{
-		metaVersion: fmt.Sprint(usage.Fingerprint, " stop=", u.Stop), MetaChecked: "true",
+		metaVersion: fmt.Sprint(usage.Fingerprint, " stop=", u.Stop), MetaChecked: "true", metaIndex: "true",
 		metaSize: strconv.FormatInt(usage.Bytes, 10), metaFile: strconv.FormatBool(usage.File),
 		metaSpace:  strconv.FormatInt(usage.Needs().Bytes, 10),
 		metaInodes: strconv.FormatInt(usage.Needs().Files, 10),
@@ -213,21 +291,30 @@ func (s *Service) recordLocation(ctx context.Context, d workload.Data, node stri
 	return lock.Set(node, d)
 }
 
-// unchanged reports whether the newest archive has the data's current state, is complete and opens with the current
-// key.
-func (u *upload) unchanged(ctx context.Context, st *Store, now time.Time) bool {
+// isCurrent reports whether the newest archive has the data's current state, is intact and opens with the current key.
+func (u *upload) isCurrent(ctx context.Context, st *Store, now time.Time) (bool, error) {
 	if len(u.list) == 0 {
-		return false
+		return false, nil
 	}
-	newest := u.list[len(u.list)-1]
-	if u.name != clusterName && now.Sub(newest.Time).Abs() >= u.keep() { // a write through mmap may leave no trace
-		return false
+	m, err := st.Manifest(ctx, u.newest().Name)
+	if err != nil { // during an outage, the upload fails too
+		return false, nil
 	}
-	m, err := st.Manifest(ctx, newest.Name)
-	for _, key := range []string{metaTaken, metaPause, metaDeletions} {
-		delete(m.Meta, key) // they describe the upload, not the data
+	intact, err := u.inspectNewest(ctx, st, m)
+	described := maps.Clone(m.Meta)
+	for _, key := range []string{metaTaken, metaPause, metaStored, metaAdded, metaSettled, metaIncomplete} {
+		delete(described, key) // they describe the upload, not the data
 	}
-	return err == nil && m.Bytes == newest.Bytes && m.Recipient == st.recipient && maps.Equal(m.Meta, u.meta)
+	if !intact || m.Recipient != st.recipient || !maps.Equal(described, u.meta) {
+		return false, err
+	}
+	if m.Meta[metaSettled] != "" {
+		u.settled = m
+		return true, nil
+	}
+	// A write through mmap may leave no trace. A capture finds it, and otherwise adds only an index.
+	mustReadAgain := u.incremental() && now.Sub(u.newest().Time).Abs() >= u.keep()
+	return !mustReadAgain, nil
 }
 
 // uploadAndVerify uploads new archives and reads them back. If one fails it removes all, so that the newest archives of
@@ -262,8 +349,15 @@ func (s *Service) uploadArchives(ctx context.Context, st *Store, uploads, unchan
 		}
 		u.made = Archive{Number: u.next, Time: now}
 	}
-	if uploads[0].name == clusterName {
+	// A service may write to its volumes when it stops.
+	needsCapture := func(u *upload) bool { return u.settled.Name == "" || u.Stop }
+	switch {
+	case uploads[0].name == clusterName:
 		return s.putCluster(ctx, st, uploads[0])
+	case uploads[0].name == imagesName:
+		return s.putImages(ctx, st, uploads[0])
+	case !slices.ContainsFunc(uploads, needsCapture):
+		return copyIndexes(ctx, st, uploads)
 	}
 	return s.putVolumes(ctx, st, uploads, unchanged)
 }

@@ -172,7 +172,9 @@ type state struct {
 	postponed, unavailable time.Time
 	// repeat means that the newest backup is unfinished or damaged.
 	repeat bool
-	upload func(context.Context, Job) error
+	// lacksImages means that the newest backup of the cluster's images is incomplete.
+	lacksImages bool
+	upload      func(context.Context, Job) error
 }
 
 // withState calls change with the state of a task, while holding s.mu. The state starts over if the task's target or
@@ -475,10 +477,15 @@ func (st *state) fail(err error, mayWait bool, now time.Time) {
 func (s *Service) statuses(tasks []task) []Status {
 	out := []Status{}
 	for _, t := range tasks {
+		var lacksImages bool
 		s.withState(t, func(st *state) {
 			st.Late = st.late(t, time.Now())
+			lacksImages = st.lacksImages
 			out = append(out, st.Status)
 		})
+		if t.name == clusterName {
+			out[len(out)-1].Lacks = s.lacking(lacksImages)
+		}
 	}
 	return out
 }
@@ -508,6 +515,8 @@ func (s *Service) alerts() (out []workload.Alert) {
 func (t task) label() string {
 	if t.name == clusterName {
 		return "the cluster"
+	} else if t.name == imagesName {
+		return "the cluster's images"
 	}
 	return t.name
 }

@@ -57,7 +57,7 @@ func (s *Store) Series(ctx context.Context, dir string, keep time.Duration) (*Se
 	for _, o := range slices.Concat(l.Complete, l.Partial) {
 		r.counts[path.Dir(o.Name)]++
 	}
-	if err == nil && dir != clusterDir { // whose retention is fixed
+	if err == nil && dir != clusterDir && dir != imagesDir { // their retention is fixed
 		err = r.load(ctx, s, l)
 	}
 	return r, l, err
@@ -154,7 +154,7 @@ func (r *Series) Place() (string, error) {
 
 // Begin notes on the target that a long upload starts. Without Finish, the next leader reports and repeats it.
 func (r *Series) Begin(ctx context.Context, st *Store) error {
-	if r.unfinished || r.Dir == clusterDir {
+	if r.unfinished || r.Dir == clusterDir || r.Dir == imagesDir {
 		return nil
 	}
 	r.unfinished = true

@@ -58,8 +58,13 @@ func TestNewLeaderContinuesASeries(t *testing.T) {
 
 	u := &upload{task: taskOf(workload.Data{App: "shop", Name: "db"})}
 	u.list, err = st.archives(ctx, dir)
-	if err != nil || !u.unchanged(ctx, st, made) || u.unchanged(ctx, st, made.Add(DefaultKeep)) {
-		t.Errorf("data that seems unchanged must be uploaded once per retention: %v", err)
+	isCurrent := func(now time.Time) bool {
+		current, err := u.isCurrent(ctx, st, now)
+		c.Must(err)
+		return current
+	}
+	if err != nil || !isCurrent(made) || isCurrent(made.Add(DefaultKeep)) {
+		t.Errorf("data that only seems unchanged must be read once per retention: %v", err)
 	}
 
 	spec := workload.ContainerSpec{Image: "db:1", Mounts: []workload.Mount{{Type: workload.MountVolume, Source: "db", Target: "/db"}}}

@@ -111,6 +111,8 @@ type Status struct {
 	Late      bool  `json:"late,omitempty"`
 	// Changed means that files changed while Archive was made, and no pause prevented that. Archive has the cause.
 	Changed bool `json:"changed,omitempty"`
+	// Lacks describes what a cluster that is restored from this backup would need, and no registry has.
+	Lacks []string `json:"lacks,omitempty"`
 	// Waiting is the reason why a backup that is due cannot be made yet.
 	Waiting string `json:"waiting,omitempty"`
 	// Error is the reason why the last attempt failed.

@@ -13,8 +13,8 @@ import (
 	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup/packs"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/topology"
 )
 
 // Wanted selects a backup among those of a volume's name.
@@ -47,9 +47,8 @@ type Source struct {
 	Recreated bool
 	// Needs is the space that the files of an archive take.
 	Needs transfer.Space
-
-	// deletions means that the archive deletes some of its earlier entries.
-	deletions bool
+	// Index is set for an incremental backup. It is nil for a disk, and for the whole archives of releases up to 1.0.
+	Index *packs.Index
 }
 
 // Find returns the backup of d that w selects. For an archive, it checks the signature and the key. The caller must
@@ -108,10 +107,14 @@ func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Sourc
 	src.Needs.Bytes, _ = strconv.ParseInt(cmp.Or(m.Meta[metaSpace], m.Meta[metaSize]), 10, 64)
 	src.Needs.Files, _ = strconv.ParseInt(m.Meta[metaInodes], 10, 64)
 	src.Options.File = m.Meta[metaFile] == "true"
-	src.deletions = m.Meta[metaDeletions] != ""
 	src.describe(m.Meta)
 	if err := m.Opens(w.Key); err != nil {
 		return nil, err
+	}
+	if m.isIndex() {
+		if src.Index, err = src.Store.openIndex(ctx, src.Dir, m, w.Key); err != nil {
+			return nil, suggestOlder(err)
+		}
 	}
 	return src, nil
 }
@@ -128,14 +131,6 @@ func (c catalog) chooseByState(ctx context.Context, st *Store, w Wanted, what st
 	}
 	sp.Archives[slices.Index(sp.Archives, a)].describe(meta) // c shares the slice
 	return c.choose(w, what)
-}
-
-// CheckNode returns an error if the node would not restore the backup exactly.
-func (s *Source) CheckNode(n topology.Node) error {
-	if !s.deletions {
-		return nil
-	}
-	return topology.Understood([]topology.Node{n}, transfer.CaptureFormat, "this backup")
 }
 
 // checkNewestPresent returns an error if the leader has made a newer archive than src, which the target claims to be
@@ -160,15 +155,30 @@ func (s *Service) checkNewestPresent(t task, src *Source) error {
 // Close closes the connection to the target.
 func (s *Source) Close() { s.Store.Close() }
 
-// Verify downloads the archive and checks it against its signed checksum.
+// Verify downloads the backup and checks it against its signed checksum.
 func (s *Source) Verify(ctx context.Context) error {
-	op.Report(ctx, op.Progress{Text: "verifying the backup of " + s.Volume.App + "/" + s.Volume.Name})
+	text := "verifying the backup of " + s.Volume.App + "/" + s.Volume.Name
+	if s.Index != nil {
+		return suggestOlder(s.Index.WriteTar(ctx, op.Counting(ctx, text, s.ReadSize(), io.Discard), ""))
+	}
+	op.Report(ctx, op.Progress{Text: text})
 	return suggestOlder(s.Store.Verify(ctx, s.Name))
 }
 
-// Read calls read with the compressed tar archive. See [Store.Get].
+// Read calls read with the tar archive, which may be compressed. It is authentic only once the reader has returned io.EOF.
 func (s *Source) Read(ctx context.Context, read func(io.Reader) error) error {
+	if s.Index != nil {
+		return s.ReadPath(ctx, "", read)
+	}
 	return suggestOlder(s.Store.Get(ctx, s.Name, s.Key, read))
+}
+
+// ReadSize estimates the number of bytes that Read provides.
+func (s *Source) ReadSize() int64 {
+	if s.Index != nil {
+		return s.Needs.Bytes
+	}
+	return s.Bytes
 }
 
 func suggestOlder(err error) error {

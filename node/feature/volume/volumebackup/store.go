@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/feature/volume/target"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup/packs"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
@@ -32,7 +33,7 @@ const (
 )
 
 // ErrDamaged means that a target returned something other than what the cluster stored.
-var ErrDamaged = errors.New("the backup is incomplete or was altered")
+var ErrDamaged = packs.ErrDamaged
 
 // Manifest describes an object. A master signs it, because anyone can encrypt to the public recovery key.
 type Manifest struct {

@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/target"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup/packs"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -22,9 +23,14 @@ const (
 	// marker is written when a target is added. Without it, a directory may be the mount point of a missing disk.
 	marker = "about/README.txt"
 	readme = "Backups of a Piccolo cluster. Restoring them requires the cluster's recovery key.\n\n" +
+		"Do not delete this file: backups stop while it is missing. Do not delete anything below packs/ either:\n" +
+		"all backups of a volume share those files.\n\n" +
 		"The cluster:  piccolo backup restore FILE --key recovery.key\n" +
-		"A volume:     age -d -i recovery.key FILE | zstd -d | tar x\n\n" +
-		"Do not delete this file: backups stop while it is missing.\n"
+		"A volume, without Piccolo: run the following with bash as root, in an empty directory. Use absolute paths.\n\n" +
+		"key=/.../recovery.key\n" +
+		"index=/.../volumes/APP/VOLUME/NUMBER-TIME.tar.zst.age\n" +
+		"packs=/.../packs/volumes/APP/VOLUME/data\n" +
+		packs.Recipe
 )
 
 // Target describes a backup target, without its credentials.
@@ -212,14 +218,27 @@ func (s *Service) Open(ctx context.Context, name string) (*Store, error) {
 			found, err = s.inheritMarker(ctx, st)
 		}
 		if err == nil && !found {
-			err = api.Conflictf("%s is missing, so its disk is not mounted or was erased", path.Join(st.root, marker)).
-				WithHint("mount the disk, or start over with `piccolo backup target add --replace`")
+			err = st.errNoMarker()
 		}
 		if err != nil {
 			st.Close()
 		}
 	}
 	return st, Explain(err, "cannot open backup target %s", name)
+}
+
+func (s *Store) errNoMarker() error {
+	return api.Conflictf("%s is missing, so its disk is not mounted or was erased", path.Join(s.root, marker)).
+		WithHint("mount the disk, or start over with `piccolo backup target add --replace`")
+}
+
+// checkPresent returns an error unless the target responds and still has its marker.
+func (s *Store) checkPresent(ctx context.Context) error {
+	found, err := s.hasMarker(ctx, s.root)
+	if err == nil && !found {
+		return s.errNoMarker()
+	}
+	return err
 }
 
 // hasMarker reports whether a cluster's directory on the target has its marker.

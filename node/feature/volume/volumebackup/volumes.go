@@ -5,13 +5,9 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"strconv"
 	"time"
 
-	"github.com/klauspost/compress/zstd"
-
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/workload"
@@ -30,7 +26,10 @@ func (s *Service) putVolumes(ctx context.Context, st *Store, uploads, unchanged 
 	if node.Format < transfer.CaptureFormat {
 		read = s.exportUnpaused
 	}
-	err := openArchives(ctx, st, uploads, nil, func(archives []io.Writer) error { return read(ctx, uploads, archives) })
+	if err := s.beginPacks(ctx, st, uploads); err != nil {
+		return err
+	}
+	err := storeArchives(ctx, st, uploads, nil, func(archives []io.Writer) error { return read(ctx, uploads, archives) })
 	if err != nil {
 		return err
 	}
@@ -48,45 +47,7 @@ func (s *Service) putVolumes(ctx context.Context, st *Store, uploads, unchanged 
 			return errNotUnchanged
 		}
 	}
-
-	for _, u := range uploads {
-		u.stored.Meta = u.meta
-		u.made.Bytes = u.stored.Bytes
-		u.made.describe(u.meta)
-		if err := st.putManifest(ctx, u.stored); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// openArchives begins the upload of each volume, and then calls fill with the writers in open and one for each volume.
-// All are open at once, because each archive ends with what the one pause has taken. What fill writes is compressed,
-// checked and encrypted.
-func openArchives(
-	ctx context.Context, st *Store, uploads []*upload, open []io.Writer, fill func([]io.Writer) error,
-) (err error) {
-	if len(uploads) == 0 {
-		return fill(open)
-	}
-	u := uploads[0]
-	size, _ := strconv.ParseInt(u.meta[metaSize], 10, 64) // from describeData
-	u.made.Name = nameOf(u.into, u.made.Number, u.made.Time, volumeSuffix)
-	check := func(r io.Reader) error { _, _, err := transfer.Check(r); return err }
-	u.stored, err = st.upload(ctx, u.made.Name, nil, st.sealed(Checked(func(w io.Writer) error {
-		// These settings use one core and a few megabytes.
-		z, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-			zstd.WithWindowSize(512<<10), zstd.WithLowerEncoderMem(true))
-		if err != nil {
-			return err
-		}
-		counted := op.Counting(ctx, "backing up "+u.name+" to "+u.To, size, z)
-		if err := openArchives(ctx, st, uploads[1:], append(open, counted), fill); err != nil {
-			return err
-		}
-		return z.Close()
-	}, check)))
-	return err
+	return publish(ctx, st, uploads)
 }
 
 // capture writes the archives of one state of the volumes, and adds its description to their metadata.
@@ -96,6 +57,7 @@ func (s *Service) capture(ctx context.Context, uploads []*upload, archives []io.
 	o := transfer.CaptureOptions{Archives: archives, Record: true, App: uploads[0].data.App}
 	for _, u := range uploads {
 		o.Places = append(o.Places, u.place)
+		o.Known = append(o.Known, u.writer.Stamps())
 	}
 	if len(dataToStop(uploads)) > 0 {
 		o.Stop = func() (start func(), err error) {
@@ -121,15 +83,12 @@ func (s *Service) capture(ctx context.Context, uploads []*upload, archives []io.
 		if c.Inconsistent {
 			u.meta[metaChanged] = changedOutside
 		}
-		if c.Deletions {
-			u.meta[metaDeletions] = "true"
-		}
 	}
 	return nil
 }
 
-// exportUnpaused is capture for a node that cannot pause its containers. It stops them for the whole upload if the
-// policy asks for that, and marks all archives if a volume has changed.
+// exportUnpaused is capture for a node that can neither omit files nor pause its containers. It stops them for the whole
+// upload if the policy asks for that, and marks all archives if a volume has changed.
 func (s *Service) exportUnpaused(ctx context.Context, uploads []*upload, archives []io.Writer) error {
 	if len(dataToStop(uploads)) > 0 {
 		hold, err := s.stopServices(ctx, uploads)

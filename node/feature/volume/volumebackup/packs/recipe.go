@@ -18,6 +18,7 @@ age -d -i "$key" "$index" | zstd -d | tar xO | while read -r kind mode owner tim
     pipe) mkfifo "$name" ;;
     *) continue ;;
   esac
+  for acl in access default; do setfattr -hx system.posix_acl_$acl "$name" 2>/dev/null; done
   chown -h "$owner" "$name"; [ -L "$name" ] || chmod "00$mode" "$name"; touch -hd "@$time" "$name"
   tr , '\n' <<<"${attributes#-}" | while IFS== read -r attribute value; do
     [ -z "$attribute" ] || setfattr -h -n "$(printf %b "$attribute")" -v "0x$value" "$name"

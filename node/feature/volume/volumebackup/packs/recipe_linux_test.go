@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/feature/volume/capture"
@@ -69,5 +70,12 @@ func TestRecipeAppliesChangesAndDeletions(t *testing.T) {
 	db, _ := os.ReadFile(dir + "/db")
 	if files, err := os.ReadDir(dir); string(db) != "new" || len(files) != 1 {
 		t.Errorf("restored %v, %v with the content %q; want only the new db", files, err, db)
+	}
+}
+
+func TestManualHasTheRecipe(t *testing.T) {
+	page, err := os.ReadFile("../../../../../docs/reference/backup.md")
+	if err != nil || !strings.Contains(string(page), Recipe) {
+		t.Errorf("docs/reference/backup.md lacks the text of Recipe: %v", err)
 	}
 }

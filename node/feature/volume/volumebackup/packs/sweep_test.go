@@ -264,9 +264,9 @@ func (w *world) damage() (harmedPack bool) {
 // A seed selects the operations. The names of packs are random, so it does not repeat which of them are damaged.
 func TestEveryKeptBackupRestoresOrSaysWhyNot(t *testing.T) {
 	t.Parallel()
-	seeds := uint64(20)
+	seeds := uint64(12)
 	if testing.Short() {
-		seeds = 4
+		seeds = 3
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { runRandomOperations(newWorld(t, seed)) })

@@ -53,6 +53,8 @@ type Writer struct {
 	// needed is true for the elements of stored.chunks that the backup uses.
 	needed []bool
 	recent map[chunkID]chunk
+	// unstamped means that a file with content had no stamp.
+	unstamped bool
 
 	frames *framer
 	// open is the pack that receives new chunks, or nil. finishing completes the one before it meanwhile.
@@ -189,7 +191,10 @@ func (w *Writer) addFile(ctx context.Context, e *entry, h *tar.Header, content i
 	}
 	sparse := tarstream.IsSparse(h)
 	e.setContent(c.Size, sparse, chunks)
-	if c.Stamp == (capture.Stamp{}) || len(chunks) == 0 {
+	if len(chunks) == 0 {
+		return nil
+	} else if c.Stamp == (capture.Stamp{}) {
+		w.unstamped = true
 		return nil
 	}
 	return w.rememberFile(ctx, c.Stamp, sparse, chunks)
@@ -304,6 +309,9 @@ func (w *Writer) finishPack(ctx context.Context) {
 	})
 }
 
+// Settled reports whether every file with content had a stamp, so that none can change without a trace.
+func (w *Writer) Settled() bool { return !w.unstamped }
+
 // Bytes returns the size of the packs that the backup needs, and of those among them that Store has uploaded.
 func (w *Writer) Bytes() (needed, added int64) {
 	for _, p := range w.claim() {
@@ -339,6 +347,15 @@ func (w *Writer) claim() (packs []claimed) {
 // cluster's directory. After an error, the backup must not be published.
 func (w *Writer) Claim(ctx context.Context, index string) error {
 	return w.repository.putClaim(ctx, index, w.claim())
+}
+
+// ClaimCopy is Claim for a copy of the index of an earlier backup.
+func (r *Repository) ClaimCopy(ctx context.Context, index, original string) error {
+	packs, err := r.claimedBy(ctx, original)
+	if err != nil {
+		return err
+	}
+	return r.putClaim(ctx, index, packs)
 }
 
 // putClaim writes a claim, and then checks that no Sweep which could have missed it will delete one of its packs.
