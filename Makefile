@@ -175,7 +175,8 @@ bin/staticcheck-%:
 	mv bin/staticcheck $@
 
 bench: build bin/piccolo-arm64 ## Measure the performance targets, or the groups in ONLY; prints a table and writes bench.json (root)
-	scripts/deps lab rootfs kernel
+	scripts/deps lab rootfs kernel backup compose
+	micromamba create -q -y -p $(CURDIR)/bin/restic --override-channels -c conda-forge restic
 	go run ./scripts/bench -binary bin/piccolo -json bench.json -only '$(ONLY)'
 
 bench-peers: build ## Compare Piccolo with its last release, Swarm, and Nomad if it is on the PATH; writes bin/peers.json (root)

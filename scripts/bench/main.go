@@ -41,6 +41,9 @@ type options struct {
 	rest time.Duration
 	// disturb is how long each disturbance lasts.
 	disturb time.Duration
+	// restic is the program that the backups group compares with, on photosMB of photos and on smallFiles.
+	restic               string
+	photosMB, smallFiles int
 }
 
 // errNotMeasured ends the program with 1 after the table was written.
@@ -105,6 +108,9 @@ func parse(args []string, talk io.Writer) (options, error) {
 	f.DurationVar(&o.window, "window", time.Minute, "length of the idle window")
 	f.DurationVar(&o.rest, "rest", 20*time.Second, "duration of the REST API load")
 	f.DurationVar(&o.disturb, "disturb", 2*time.Minute, "how long each disturbance lasts")
+	f.StringVar(&o.restic, "restic", "bin/restic/bin/restic", "the restic binary that the backups group compares with")
+	f.IntVar(&o.photosMB, "photos-mb", 2000, "size of the photo library in the backups group, at least 8")
+	f.IntVar(&o.smallFiles, "small-files", 100_000, "number of small files in the backups group; it also uses ten times as many")
 	f.BoolVar(&quick, "quick", false, "use fewer runs and nodes and shorter times, to finish in about ten minutes")
 	if err := f.Parse(args); err != nil {
 		return o, err
@@ -115,7 +121,7 @@ func parse(args []string, talk io.Writer) (options, error) {
 	given := map[string]bool{}
 	f.Visit(func(g *flag.Flag) { given[g.Name] = true })
 	if quick {
-		for name, value := range map[string]string{"runs": "3", "nodes": "3", "instances": "1", "simulated": "10", "apps": "25", "children": "2", "cut": "10s", "settle": "5s", "window": "10s", "rest": "4s", "disturb": "10s"} {
+		for name, value := range map[string]string{"runs": "3", "nodes": "3", "instances": "1", "simulated": "10", "apps": "25", "children": "2", "cut": "10s", "settle": "5s", "window": "10s", "rest": "4s", "disturb": "10s", "photos-mb": "200", "small-files": "5000"} {
 			if given[name] {
 				continue
 			}
@@ -156,6 +162,8 @@ func (o *options) finish(only, nodes, instances string) error {
 	switch {
 	case o.children < 2 || o.children > 40:
 		return fmt.Errorf("invalid -children %d: must be 2 to 40", o.children)
+	case o.photosMB < 8 || o.smallFiles < 1:
+		return errors.New("-photos-mb must be at least 8, and -small-files at least 1")
 	case o.runs < 1 || o.runs > 1000:
 		return fmt.Errorf("invalid -runs %d: must be 1 to 1000", o.runs)
 	case o.settle < 0, o.window < time.Second, o.rest < time.Second, o.disturb < time.Second:

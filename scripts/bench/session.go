@@ -79,19 +79,20 @@ type group struct {
 type where int
 
 const (
-	first  where = iota // in the cluster of the first size
-	every               // in those of every size
-	three               // in one of five nodes with three masters
-	two                 // in one of two masters, of which one is the standby
-	loaded              // in one of five nodes without containers
-	users               // in one of two nodes with systemd, without containers
-	apart               // in one without containers, whose subs become clusters of their own
-	spread              // in one of six nodes without containers, of which three join at other sites
-	linked              // in one of three nodes for each other profile of links
-	stored              // in one of three nodes with systemd and room for protected volumes
-	carded              // in the same with models of SD cards
-	solo                // in one of a single master, for each number of simulated subs
-	mixed               // in one of two nodes, beside two unused boards and an emulated one
+	first   where = iota // in the cluster of the first size
+	every                // in those of every size
+	three                // in one of five nodes with three masters
+	two                  // in one of two masters, of which one is the standby
+	loaded               // in one of five nodes without containers
+	users                // in one of two nodes with systemd, without containers
+	apart                // in one without containers, whose subs become clusters of their own
+	spread               // in one of six nodes without containers, of which three join at other sites
+	linked               // in one of three nodes for each other profile of links
+	stored               // in one of three nodes with systemd and room for protected volumes
+	carded               // in the same with models of SD cards
+	shelved              // in one of a single master with room for a photo library
+	solo                 // in one of a single master, for each number of simulated subs
+	mixed                // in one of two nodes, beside two unused boards and an emulated one
 )
 
 // groups in the order in which they run: the idle cluster before it has been
@@ -123,6 +124,7 @@ func groups() []group {
 		{"volumes", stored, measureVolumes},
 		{"cards", carded, measureCommits},
 		{"bulk", carded, measureBulk},
+		{"backups", shelved, measureBackups},
 		{"scale", solo, measureScale},
 		{"arm", mixed, measureARM},
 	}
@@ -186,6 +188,7 @@ func (s *session) places() (out []place) {
 	out = append(out, place{shape{nodes: 6, masters: 1, images: true, late: 3}, []where{spread}})
 	out = append(out, place{shape{nodes: 3, masters: 1, images: true, systemd: true, dataMB: 6144}, []where{stored}})
 	out = append(out, place{shape{nodes: 3, masters: 1, images: true, systemd: true, cards: true}, []where{carded}})
+	out = append(out, place{shape{nodes: 1, masters: 1, images: true, dataMB: libraryDiskMB(s.opts)}, []where{shelved}})
 	for _, l := range links() {
 		out = append(out, place{shape{nodes: 3, masters: 1, link: l.profile}, []where{linked}})
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,7 +29,7 @@ func (v volumes) backup(ctx context.Context) error {
 	}
 	before := map[*board]float64{}
 	for _, b := range v.boards {
-		before[b] = b.backupMemory()
+		before[b] = b.memoryOf("piccolo", "tar")
 	}
 	var g errgroup.Group
 	began := time.Now()
@@ -41,7 +42,7 @@ func (v volumes) backup(ctx context.Context) error {
 	peak, where := 0.0, ""
 	for lab.Sleep(running, 50*time.Millisecond) == nil {
 		for _, b := range v.boards {
-			if added := b.backupMemory() - before[b]; added > peak {
+			if added := b.memoryOf("piccolo", "tar") - before[b]; added > peak {
 				peak, where = added, b.Name
 			}
 		}
@@ -54,13 +55,14 @@ func (v volumes) backup(ctx context.Context) error {
 	return nil
 }
 
-// backupMemory returns the anonymous memory, in MB, of tar and all piccolo processes except for the command line.
-func (b *board) backupMemory() (mb float64) {
+// memoryOf returns the anonymous memory, in MB, of the processes of some programs, except for Piccolo's command line.
+func (b *board) memoryOf(programs ...string) (mb float64) {
 	files, _ := filepath.Glob(b.path("/proc/[0-9]*/cmdline"))
 	for _, file := range files {
 		text, _ := os.ReadFile(file)
 		program, args, _ := strings.Cut(string(text), "\x00")
-		if name := filepath.Base(program); name != "tar" && name != "piccolo" || strings.HasPrefix(args, "backup\x00") {
+		isCommandLine := strings.HasPrefix(args, "backup\x00") || strings.HasPrefix(args, "volume\x00")
+		if isCommandLine || !slices.Contains(programs, filepath.Base(program)) {
 			continue
 		}
 		kb, _ := field(filepath.Join(filepath.Dir(file), "status"), "RssAnon:", 1) // 0 if the process has exited
