@@ -289,7 +289,8 @@ func TestRestoreOutlastsTheLossOfTheVolumesNode(t *testing.T) {
 		}
 	}
 	on.Report(func(_ workload.Plan, r *workload.Report) { *r = c.server.ReportOf(on.ID) }) // it is dead already
-	request := RestoreRequest{Volume: ref, Key: string(key.Encode())}
+	// If the volume was moved above, its old copy has the file that the backup lacks.
+	request := RestoreRequest{Volume: ref, Key: string(key.Encode()), IgnoreNewer: true}
 	ended := make(chan error, 1)
 	go func() {
 		_, err := Restore.Call(t.Context(), c.As(auth.RoleAdmin), request)
