@@ -54,7 +54,7 @@ func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string,
 	if err := checkReplaceable(path); err != nil {
 		return "", err
 	}
-	if j.Do == doStage && !j.Options.IfMissing || j.Do == doSetAside {
+	if j.Do == doSetAside {
 		if err := checkOutsideProjects(path); err != nil {
 			return "", err
 		}
