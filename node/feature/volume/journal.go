@@ -87,6 +87,7 @@ func (s *server) openJournal(ctx context.Context) (*journal, error) {
 	if err := operation.Load(ctx, j); err != nil || j.Pending == nil {
 		return j, err
 	}
+	s.places.RenewLeftovers(ctx) // the attempt may end before it has taken them over
 	switch {
 	case j.Pending.Image != "":
 		return j, s.settleImage(ctx, j)

@@ -53,6 +53,8 @@ type Hold struct {
 	cancel context.CancelCauseFunc
 	// left means that Release keeps the record.
 	left bool
+	// tookOver means that the hold has replaced one that an earlier attempt had left.
+	tookOver bool
 }
 
 // Lock excludes other holds on the data with the given keys, and leaves their services running.
@@ -80,6 +82,7 @@ func (s *Service) Hold(ctx context.Context, reason string, data ...workload.Data
 		err = h.awaitStop(data[i])
 	}
 	if err != nil {
+		h.left = h.tookOver // the volumes are still as the earlier attempt has left them
 		h.Release()
 		return nil, err
 	}
@@ -111,6 +114,7 @@ func (s *Service) acquire(ctx context.Context, record holdRecord) (*Hold, error)
 	for _, other := range s.holds.All() {
 		if other.Key != h.id && record.succeeds(other.Value) {
 			s.removeLeftover(ctx, other.Key)
+			h.tookOver = true
 		}
 	}
 	h.ctx, h.cancel = context.WithCancelCause(ctx)
@@ -202,18 +206,34 @@ func (h *Hold) Release() {
 }
 
 // LeaveForNextAttempt makes Release keep the services stopped, until the operation's next attempt takes the hold over
-// or it expires.
+// or it expires. Attempts that cannot take it over must call RenewLeftovers.
 func (h *Hold) LeaveForNextAttempt() { h.left = true }
+
+// RenewLeftovers keeps the holds that earlier attempts of an operation have left from expiring. The attempts may go on
+// for longer than a lease lasts.
+func (s *Service) RenewLeftovers(ctx context.Context) {
+	for _, hold := range s.leftovers(ctx) {
+		_ = s.h.Store.KeepAlive(ctx, hold.Lease) // the next attempt tries again
+	}
+}
 
 // ReleaseLeftovers releases the holds that earlier attempts of an operation have left. Call it once the work on the
 // volumes is complete.
 func (s *Service) ReleaseLeftovers(ctx context.Context) {
+	for _, hold := range s.leftovers(ctx) {
+		s.removeLeftover(ctx, hold.Key)
+	}
+}
+
+// leftovers returns the holds of the attempt's operation.
+func (s *Service) leftovers(ctx context.Context) (holds []store.Record[holdRecord]) {
 	id := operation.Current(ctx).ID
 	for _, hold := range s.holds.All() {
 		if id != "" && hold.Value.Operation == id {
-			s.removeLeftover(ctx, hold.Key)
+			holds = append(holds, hold)
 		}
 	}
+	return holds
 }
 
 // removeLeftover deletes a hold of the attempt's operation. The term keeps a former leader from deleting the holds of

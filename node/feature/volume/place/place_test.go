@@ -1,17 +1,22 @@
 package place
 
 import (
+	"context"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
 )
 
 func TestHoldGuardsLocationUntilItExpires(t *testing.T) {
@@ -47,6 +52,41 @@ func TestHoldGuardsLocationUntilItExpires(t *testing.T) {
 	c.Must(s.Forget(ctx, files.Key, c.Main.ID))
 	if left := s.Locations(); len(left) != 1 || left[0].Key != files.Key || len(left[0].Old) != 0 {
 		t.Errorf("without old copies: %+v", left)
+	}
+}
+
+func TestLeftHoldOutlastsItsLeaseWhileAttemptsRenewIt(t *testing.T) {
+	t.Parallel()
+	const ttl = 4 * time.Second
+	var s *Service
+	var began time.Time
+	attempt := func(ctx context.Context, _ auth.Principal, _ string) (held bool, _ error) {
+		if began.IsZero() {
+			began = time.Now()
+			lease, err := s.h.Store.Grant(ctx, ttl)
+			if err != nil {
+				return false, err
+			}
+			left := holdRecord{Keys: []string{"db"}, Reason: "restoring", Operation: operation.Current(ctx).ID}
+			if err := s.holds.Save(ctx, "left", left, nil, store.WithLease(lease)); err != nil {
+				return false, err
+			}
+		}
+		s.RenewLeftovers(ctx)
+		if time.Since(began) < ttl+2*time.Second {
+			return false, api.Interruptedf("the node restarts")
+		}
+		return s.holds.Has("left"), nil
+	}
+	c := featuretest.Start(t, func(h *feature.Host) {
+		s = New(h)
+		operation.Of(h).Define(operation.Kind{Name: "swap", Needs: auth.AppsWrite, Work: operation.WorkOf(attempt)})
+	})
+	request := operation.Request{Kind: "swap", Plan: func() (any, error) { return "", nil }}
+	var held bool
+	c.Must(operation.Of(s.h).Do(t.Context(), auth.Admin("anna"), request, &held))
+	if !held {
+		t.Error("the hold has expired before the last attempt")
 	}
 }
 
