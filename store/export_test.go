@@ -68,3 +68,16 @@ func LateRead(ctx context.Context, m *Member) error {
 	})
 	return err
 }
+
+// ClaimAsVersion1 writes the leader record of the current term as release 1.0 does.
+func (m *Member) ClaimAsVersion1(ctx context.Context) error {
+	record := leaderRecord{Cluster: m.etcd.Server.Cluster().ID().String(), Term: m.Leader().Term, Member: m.opts.Name}
+	sealed, err := sealRecord(m.opts.Sealer, leaderKey, leaderKind, record)
+	if err != nil {
+		return err
+	}
+	_, err = call(ctx, m, func(ctx context.Context, c *clientv3.Client) (*clientv3.PutResponse, error) {
+		return c.Put(ctx, leaderKey, string(sealed))
+	})
+	return err
+}

@@ -183,13 +183,17 @@ type leaderRecord struct {
 	Cluster string `json:"cluster"`
 	Term    uint64 `json:"term"`
 	Member  string `json:"member"`
+	// Since is Term.Since. Release 1.0 stores none.
+	Since uint64 `json:"since,omitempty"`
 }
 
 // Term is one member's period of leadership. Lead creates it.
 type Term struct {
 	// Number is the Raft term, which is higher than that of every earlier leader.
 	Number uint64
-	fence  int64 // mod revision of the leader record
+	// Since is the number of the earliest term after which no member of release 1.0 has led.
+	Since uint64
+	fence int64 // mod revision of the leader record
 }
 
 // Fence returns an operation that makes a Commit fail with ErrDeposed, without writing, if the term has ended. Commit
@@ -280,14 +284,11 @@ func (m *Member) untilOver(ctx context.Context, v leaderView) error {
 // term (ErrDeposed).
 func (m *Member) claim(ctx context.Context, v leaderView) (Term, error) {
 	record := leaderRecord{Cluster: m.etcd.Server.Cluster().ID().String(), Term: v.Term, Member: m.opts.Name}
-	sealed, err := sealRecord(m.opts.Sealer, leaderKey, leaderKind, record)
-	if err != nil {
-		return Term{}, err
-	}
+	var sent []byte
 	for ctx.Err() == nil {
-		fence, err := m.tryClaim(ctx, record, sealed)
+		term, err := m.tryClaim(ctx, record, &sent)
 		if err == nil {
-			return Term{Number: v.Term, fence: fence}, nil
+			return term, nil
 		}
 		if errors.Is(err, ErrDeposed) || errors.Is(err, ErrClosed) {
 			return Term{}, err
@@ -301,41 +302,51 @@ func (m *Member) claim(ctx context.Context, v leaderView) (Term, error) {
 	return Term{}, fmt.Errorf("claim term %d: %w", v.Term, context.Cause(ctx))
 }
 
-// tryClaim returns ErrConflict if the record was modified concurrently.
-func (m *Member) tryClaim(ctx context.Context, mine leaderRecord, sealed []byte) (fence int64, err error) {
+// tryClaim returns ErrConflict if the record was modified concurrently. It keeps the record that it has last tried to
+// write in sent.
+func (m *Member) tryClaim(ctx context.Context, mine leaderRecord, sent *[]byte) (Term, error) {
 	resp, err := m.get(ctx, leaderKey)
 	if err != nil {
-		return 0, fmt.Errorf("read %s: %w", leaderKey, err)
+		return Term{}, fmt.Errorf("read %s: %w", leaderKey, err)
 	}
 	var rev int64
+	mine.Since = mine.Term
 	if len(resp.Kvs) > 0 {
 		kv := resp.Kvs[0]
-		if bytes.Equal(kv.Value, sealed) { // written by an earlier attempt
-			return kv.ModRevision, nil
-		}
 		// An unreadable record is overwritten, since Raft has elected this member.
 		last, _, err := decodeRecord[leaderRecord](m.opts.Sealer, leaderKey, leaderKind, kv.Value)
+		if err == nil && bytes.Equal(kv.Value, *sent) { // written by an earlier attempt
+			return Term{Number: mine.Term, Since: last.Since, fence: kv.ModRevision}, nil
+		}
 		sameCluster := err == nil && last.Cluster == mine.Cluster
 		laterTerm := last.Term > mine.Term
 		termTaken := last.Term == mine.Term && last.Member != mine.Member
 		if sameCluster && (laterTerm || termTaken) {
-			return 0, fmt.Errorf("claim term %d: %s is the leader in term %d: %w",
+			return Term{}, fmt.Errorf("claim term %d: %s is the leader in term %d: %w",
 				mine.Term, last.Member, last.Term, ErrDeposed)
+		}
+		if sameCluster && last.Since != 0 {
+			mine.Since = last.Since
 		}
 		rev = kv.ModRevision
 	}
+	sealed, err := sealRecord(m.opts.Sealer, leaderKey, leaderKind, mine)
+	if err != nil {
+		return Term{}, err
+	}
+	*sent = sealed
 	txn, err := call(ctx, m, func(ctx context.Context, c *clientv3.Client) (*clientv3.TxnResponse, error) {
 		unchanged := clientv3.Compare(clientv3.ModRevision(leaderKey), "=", rev)
 		return c.Txn(ctx).If(unchanged).Then(clientv3.OpPut(leaderKey, string(sealed))).Commit()
 	})
 	if err != nil {
-		return 0, fmt.Errorf("write %s: %w", leaderKey, err)
+		return Term{}, fmt.Errorf("write %s: %w", leaderKey, err)
 	}
 	if !txn.Succeeded {
-		return 0, fmt.Errorf("write %s: %w", leaderKey, ErrConflict)
+		return Term{}, fmt.Errorf("write %s: %w", leaderKey, ErrConflict)
 	}
 	m.compactIfDue(txn.Header.Revision)
-	return txn.Header.Revision, nil
+	return Term{Number: mine.Term, Since: mine.Since, fence: txn.Header.Revision}, nil
 }
 
 // raftOf returns the unexported Raft node of a running etcd. etcd's public API reports neither the loss of a leader nor

@@ -95,6 +95,28 @@ func TestLeadReturnsOnErrorOrCancel(t *testing.T) {
 	}
 }
 
+func TestTermTellsWhetherVersion1HasLedInBetween(t *testing.T) {
+	t.Parallel()
+	opts := storetest.Options(t)
+	m, stop := storetest.Start(t, opts)
+	first := (<-lead(t, m)).term
+	stop()
+
+	m, stop = storetest.Start(t, opts)
+	if second := (<-lead(t, m)).term; second.Since != first.Number {
+		t.Errorf("after a restart: Since = %d, want the first term, %d", second.Since, first.Number)
+	}
+	if err := m.ClaimAsVersion1(bg()); err != nil {
+		t.Fatal(err)
+	}
+	stop()
+
+	m, _ = storetest.Start(t, opts)
+	if third := (<-lead(t, m)).term; third.Since != third.Number {
+		t.Errorf("after version 1.0: Since = %d, want the new term, %d", third.Since, third.Number)
+	}
+}
+
 // A leader that is cut off loses its leadership by itself, another takes
 // over in a higher term, and what the first one still writes in the old one is refused.
 func TestDeposedLeaderCannotWrite(t *testing.T) {

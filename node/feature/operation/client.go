@@ -15,9 +15,12 @@ import (
 
 func newID() string { return strings.ToLower(rand.Text()[:12]) }
 
-// NewID returns the ID for a client's next operation. Its error names the masters that are too old to store one.
+// NewID returns the ID for a client's next operation. It fails unless all masters are known to store one.
 func NewID(ctx context.Context, c op.Doer, what string) (string, error) {
-	nodes, _ := api.ListNodes.Call(ctx, c, op.None{}) // the operation's own request reports the error
+	nodes, err := api.ListNodes.Call(ctx, c, op.None{})
+	if err != nil {
+		return "", err
+	}
 	masters := slices.DeleteFunc(nodes, func(n topology.Node) bool { return n.Role != topology.RoleMaster })
 	if err := topology.Understood(masters, Format, what); err != nil {
 		return "", err
@@ -25,8 +28,8 @@ func NewID(ctx context.Context, c op.Doer, what string) (string, error) {
 	return newID(), nil
 }
 
-// Call calls send with a new ID, which is empty while a master is too old. send must make a request that starts an
-// operation and waits for it. If ctx is canceled, as by Ctrl-C, Call cancels the operation unless it is too late.
+// Call calls send with a new ID, which is empty if NewID fails. send must make a request that starts an operation and
+// waits for it. If ctx is canceled, as by Ctrl-C, Call cancels the operation unless it is too late.
 func Call(ctx context.Context, c op.Doer, send func(id string) error) error {
 	id, err := NewID(ctx, c, "operations")
 	if err != nil {

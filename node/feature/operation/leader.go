@@ -169,6 +169,9 @@ func (l *leader) advance(ctx context.Context, r Record) {
 	case r.Epoch != l.h.Epoch().Number:
 		err = api.Conflictf("the masters were restored or recovered during the operation").
 			WithHint("check its effect with `piccolo status` before you run the command again")
+	case r.Term < l.writer.Term.Since: // that leader has ignored the record, perhaps for weeks
+		err = api.Conflictf("a master with version 1.0 has led during the operation").
+			WithHint("check its effect with `piccolo status` before you run the command again")
 	default:
 		err = api.Resume(ctx, try(), try)
 	}

@@ -79,8 +79,9 @@ type Record struct {
 	// Author is the principal as which the leader works, and TokenID identifies its key.
 	Author  auth.Principal `json:"author"`
 	TokenID string         `json:"token_id,omitempty"`
-	// Epoch is the number of the cluster's epoch at the start.
+	// Epoch and Term are the numbers of the cluster's epoch and of the leader's term at the start.
 	Epoch uint64 `json:"epoch"`
+	Term  uint64 `json:"term"`
 	// Digest identifies the request. Joined lists the IDs of equal requests that wait for this operation.
 	Digest string   `json:"digest"`
 	Joined []string `json:"joined,omitempty"`
@@ -100,6 +101,9 @@ type Kind struct {
 	Needs auth.Action
 	// Joinable lets a request wait for an equal one of the same user that is in progress, instead of repeating it.
 	Joinable bool
+	// NeedsNoRecord means that Work recognizes a repeated request by itself. Such a request is also served while no
+	// record can be stored, even if it has an ID.
+	NeedsNoRecord bool
 	// Work makes one attempt. Its result is kept even if it also returns an error.
 	Work func(ctx context.Context, author auth.Principal, plan json.RawMessage) (any, error)
 	// Redact, if set, returns the part of a result that may be stored.

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
@@ -238,9 +239,15 @@ func TestAuthorsLossOfRightsCancelsTheOperation(t *testing.T) {
 	}
 }
 
+func (c *cluster) term() store.Term {
+	l, err := c.s.leading(c.t.Context())
+	c.Must(err)
+	return l.writer.Term
+}
+
 // inherit stores an operation as an earlier leader would have left it.
-func (c *cluster) inherit(r Request, epoch uint64) {
-	record := Record{Author: anna, Epoch: epoch, Digest: r.digest(), Plan: json.RawMessage(`"red"`)}
+func (c *cluster) inherit(r Request, epoch, term uint64) {
+	record := Record{Author: anna, Epoch: epoch, Term: term, Digest: r.digest(), Plan: json.RawMessage(`"red"`)}
 	record.Operation = Operation{ID: r.ID, Kind: r.Kind, User: anna.User(), State: Running}
 	c.Must(records.Commit(c.t.Context(), c.s.records.Put(r.ID, 0, record)))
 }
@@ -252,7 +259,7 @@ func TestNewLeaderGetsTheSecretFromTheClientAndNeverStoresIt(t *testing.T) {
 	})
 	r := paint("id")
 	r.Secret = "hunter2"
-	c.inherit(r, c.Master.Epoch().Number)
+	c.inherit(r, c.Master.Epoch().Number, c.term().Since)
 	c.awaitStep("waiting for the client to send the key again")
 	if result, err := c.begin(t.Context(), anna, r)(); result != "7" || err != nil {
 		t.Errorf("got %q and %v, want the length of the secret", result, err)
@@ -264,10 +271,12 @@ func TestNewLeaderGetsTheSecretFromTheClientAndNeverStoresIt(t *testing.T) {
 	}
 }
 
-func TestOperationFromAnotherEpochFails(t *testing.T) {
+func TestOperationFromAnotherEpochOrFromBeforeAnOlderLeaderFails(t *testing.T) {
 	c := start(t, (*cluster).pause)
-	c.inherit(paint("id"), c.Master.Epoch().Number+1)
-	c.wantEnd("id", Failed)
+	c.inherit(paint("restored"), c.Master.Epoch().Number+1, c.term().Number)
+	c.wantEnd("restored", Failed)
+	c.inherit(paint("ignored"), c.Master.Epoch().Number, c.term().Since-1)
+	c.wantEnd("ignored", Failed)
 	if n := c.attempts.Load(); n > 0 {
 		t.Errorf("got %d attempts, want none", n)
 	}
@@ -352,6 +361,51 @@ func TestOlderMasterMakesTheRequestDoTheWork(t *testing.T) {
 	}))
 	if result != "key" || len(c.s.Records()) > 0 {
 		t.Errorf("got %q and the records %+v, want the result, no ID and no record", result, c.s.Records())
+	}
+}
+
+func TestRequestWithIDHappensOnceBesideAnOlderMaster(t *testing.T) {
+	c := start(t, func(*cluster, context.Context) (string, error) { return "painted", nil })
+	c.Must(c.s.Do(t.Context(), anna, paint("stored"), new(string)))
+	hello := c.Main.Hello()
+	hello.Format = topology.OldestFormat
+	c.attach(hello)
+
+	if result, err := c.begin(t.Context(), anna, paint("stored"))(); result != "painted" || err != nil {
+		t.Errorf("got %q and %v, want the stored result", result, err)
+	}
+	c.WantError(c.s.Do(t.Context(), anna, paint("new"), new(string)), api.KindConflict, "too old")
+	if n := c.attempts.Load(); n != 1 {
+		t.Errorf("the work was done %d times, want once", n)
+	}
+}
+
+// unreachable fails every request.
+type unreachable struct{ op.Doer }
+
+func (unreachable) Do(context.Context, string, string, any, any) (*time.Time, error) {
+	return nil, api.Unavailablef("no answer")
+}
+
+func TestClientChoosesNoIDUnlessItKnowsTheMasters(t *testing.T) {
+	if id, err := NewID(t.Context(), unreachable{}, "operations"); id != "" || err == nil {
+		t.Errorf("got %q and %v, want an error", id, err)
+	}
+}
+
+func TestFullStoreServesOnlyAKindThatNeedsNoRecord(t *testing.T) {
+	sweep := func(context.Context, auth.Principal, string) (string, error) { return "swept", nil }
+	c := start(t, (*cluster).pause, func(h *feature.Host) {
+		Of(h).Define(Kind{Name: "sweep", Needs: auth.AppsWrite, NeedsNoRecord: true, Work: WorkOf(sweep)})
+	})
+	c.Full.Store(true)
+	r := paint("id")
+	if err := c.s.Do(t.Context(), anna, r, new(string)); !errors.Is(err, store.ErrDiskFull) {
+		t.Errorf("got %v, want ErrDiskFull", err)
+	}
+	r.Kind = "sweep"
+	if result, err := c.begin(t.Context(), anna, r)(); result != "swept" || err != nil {
+		t.Errorf("got %q and %v, want the result", result, err)
 	}
 }
 

@@ -64,14 +64,22 @@ func (r Request) encodedPlan() (json.RawMessage, error) {
 // Do starts an operation unless it exists, reports its progress, and waits for its end. It decodes the result into the
 // value that result points to, also if the operation has failed. Its route must be served by the leader.
 func (s *Service) Do(ctx context.Context, p auth.Principal, r Request, result any) error {
-	if topology.Understood(s.h.Masters(), Format, "operations") != nil {
-		return s.doUnrecorded(ctx, p, r, result)
-	}
 	l, err := s.leading(ctx)
 	if err != nil {
 		return err
 	}
+	needsNoRecord := s.kinds[r.Kind].NeedsNoRecord
+	_, stored := s.find(r.ID)
+	if tooOld := topology.Understood(s.h.Masters(), Format, "a request with an id"); tooOld != nil && !stored {
+		if r.ID != "" && !needsNoRecord { // the caller may repeat the request, and it would take effect twice
+			return tooOld
+		}
+		return s.doUnrecorded(ctx, p, r, result)
+	}
 	id, created, err := l.admit(ctx, p, r)
+	if needsNoRecord && (errors.Is(err, store.ErrDiskFull) || errors.Is(err, store.ErrFull)) {
+		return s.doUnrecorded(ctx, p, r, result) // the job may be the one that frees up space
+	}
 	if err != nil {
 		return err
 	}
@@ -102,7 +110,8 @@ func (s *Service) Do(ctx context.Context, p auth.Principal, r Request, result an
 	return ended.Err()
 }
 
-// doUnrecorded makes one attempt within the request, for a cluster in which the next leader might ignore a record.
+// doUnrecorded makes one attempt within the request, for a cluster in which the next leader might ignore a record, or
+// whose store has no room for one.
 func (s *Service) doUnrecorded(ctx context.Context, p auth.Principal, r Request, result any) error {
 	plan, err := r.encodedPlan()
 	if err != nil {
@@ -148,6 +157,7 @@ func (l *leader) admit(ctx context.Context, p auth.Principal, r Request) (id str
 		return id, false, err
 	}
 	record := Record{Author: p, TokenID: p.TokenID, Epoch: l.h.Epoch().Number, Digest: r.digest(), Plan: plan}
+	record.Term = l.writer.Term.Number
 	record.Operation = Operation{
 		ID: cmp.Or(r.ID, newID()), Kind: r.Kind, App: r.App, Summary: fmt.Sprintf("%.200s", r.Summary), User: p.User(),
 		State: Running, StartedAt: l.h.Now().UTC(),

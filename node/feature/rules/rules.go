@@ -119,6 +119,7 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, Run, s.run)
 	s.operations.Define(operation.Kind{
 		Name: kindRun, Needs: Run.Needs, Work: operation.WorkOf(s.attemptRun), Redact: storableRun,
+		NeedsNoRecord: true, // the nodes remember the IDs of their runs
 	})
 	op.Handle(h.Router, ListSignals, s.listSignals)
 	op.Handle(h.Router, SetSignal, s.setSignal)

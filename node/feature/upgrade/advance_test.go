@@ -196,6 +196,11 @@ func TestFailureResumeAndBack(t *testing.T) {
 	if forward.NewStore = true; func() error { _, err := w.planBack(forward); return err }() == nil {
 		t.Error("masters go back to an etcd that may not read their data")
 	}
+	w.operation = "k3v7"
+	if _, err := w.planBack(w.u); err == nil || !strings.Contains(err.Error(), "operation k3v7 is running") {
+		t.Errorf("during an operation: got %v, want a refusal", err)
+	}
+	w.operation = ""
 	var err error
 	if w.u, err = w.planBack(w.u); err != nil {
 		t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/records"
@@ -26,9 +27,10 @@ import (
 
 // manager coordinates upgrades. It is safe for concurrent use.
 type manager struct {
-	h       *feature.Host
-	upgrade *records.Set[upgradeplan.Upgrade]
-	keys    *records.Direct[upgradeplan.ReleaseKey]
+	h          *feature.Host
+	operations *operation.Service
+	upgrade    *records.Set[upgradeplan.Upgrade]
+	keys       *records.Direct[upgradeplan.ReleaseKey]
 }
 
 const (
@@ -43,7 +45,7 @@ const (
 
 // Serve adds the masters' part of the feature to a node.
 func Serve(h *feature.Host) {
-	m := &manager{h: h}
+	m := &manager{h: h, operations: operation.Of(h)}
 	m.upgrade = feature.Open[upgradeplan.Upgrade](h, records.Kind{
 		Prefix: "upgrade", Tag: "upgrade", Noun: "upgrade", List: "piccolo upgrade status", Limit: 1,
 	})
@@ -275,6 +277,11 @@ func (m *manager) rollbackOf(u upgradeplan.Upgrade) (upgradeplan.Upgrade, error)
 		return u, noUpgrade()
 	}
 	c := m.cluster()
+	for _, r := range m.operations.Records() {
+		if r.State == operation.Running {
+			c.operation = r.ID
+		}
+	}
 	back, err := c.planBack(u)
 	back.Message = c.missingMaster()
 	return back, cmp.Or(notInstalling(u), err)

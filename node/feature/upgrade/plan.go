@@ -31,6 +31,8 @@ type cluster struct {
 	leader string
 	epoch  uint64
 	now    time.Time
+	// operation is the ID of a long operation that is running, if any.
+	operation string
 }
 
 func (c cluster) board(id string) (board, bool) {
@@ -205,6 +207,13 @@ func (c cluster) planBack(u upgradeplan.Upgrade) (upgradeplan.Upgrade, error) {
 	}
 	if !u.Back {
 		slices.Reverse(back.Steps)
+	}
+	changesMaster := func(s upgradeplan.UpgradeStep) bool { return s.Role == topology.RoleMaster }
+	if c.operation != "" && slices.ContainsFunc(back.Steps, changesMaster) {
+		return u, refusal{
+			message: "operation " + c.operation + " is running, and the older release may be unable to finish it",
+			hint:    "run `piccolo operation watch " + c.operation + "` to wait for its end, or cancel it",
+		}
 	}
 	masterOnOtherVersion := func(b board) bool { return b.Role == topology.RoleMaster && b.Version != u.Version }
 	if u.NewStore && !slices.ContainsFunc(c.boards, masterOnOtherVersion) {
