@@ -62,6 +62,9 @@ func (f *fakeServer) clusterRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /api/v1/cluster-apps", func(w http.ResponseWriter, _ *http.Request) {
 		f.write(w, 200, "application/json", []workload.ClusterAppStatus{app, {Name: "radio"}})
 	})
+	mux.HandleFunc("GET /api/v1/cluster-apps/{app}/mounts", func(w http.ResponseWriter, r *http.Request) {
+		f.refuse(w, api.NotFoundf("path %s not found", r.URL.Path)) // the answer of release 1.0
+	})
 	mux.HandleFunc("PUT /api/v1/cluster-apps/{app}", func(w http.ResponseWriter, r *http.Request) {
 		var a workload.ClusterApp
 		_ = json.NewDecoder(r.Body).Decode(&a)

@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -49,13 +50,39 @@ func (s *server) paths(ctx context.Context, _ auth.Principal, app string) ([]str
 	if err := s.Fresh(ctx); err != nil {
 		return nil, err
 	}
-	paths := []string{}
+	paths, used := s.hostPaths(app)
+	// A deploy must not take the copy of an interrupted conversion for the app's data, even after the app was removed.
+	return slices.DeleteFunc(paths, func(path string) bool {
+		isOriginal := func(hostPath string) bool { return compose.MayBeCopyOf(path, hostPath) }
+		return !slices.Contains(used, path) && slices.ContainsFunc(used, isOriginal)
+	}), nil
+}
+
+// hostPaths returns the paths at which the nodes have data of an app, and those of them that a service has used.
+func (s *server) hostPaths(app string) (all, used []string) {
+	all = []string{}
 	for _, c := range s.copies() {
-		if c.key == app+":"+c.Path && !slices.Contains(paths, c.Path) {
-			paths = append(paths, c.Path)
+		if c.key != app+":"+c.Path {
+			continue
+		}
+		if !slices.Contains(all, c.Path) {
+			all = append(all, c.Path)
+		}
+		if c.Disk != nil || len(c.UsedBy) > 0 || s.wasMounted(c.key) {
+			used = append(used, c.Path)
 		}
 	}
-	return paths, nil
+	return all, used
+}
+
+// wasMounted reports whether a container has mounted the host path with the given key.
+func (s *server) wasMounted(key string) bool {
+	for _, kept := range s.Status().Paths() {
+		if slices.ContainsFunc(kept.Paths, func(k workload.KeptPath) bool { return k.Key() == key }) {
+			return true
+		}
+	}
+	return false
 }
 
 // fill serves Fill.
@@ -75,7 +102,10 @@ func (s *server) fill(ctx context.Context, p auth.Principal, r FillRequest) erro
 	}
 	defer lock.Release()
 	checkUnused := func() error {
-		paths, err := s.paths(ctx, p, r.App)
+		if err := s.Fresh(ctx); err != nil {
+			return err
+		}
+		paths, _ := s.hostPaths(r.App)
 		switch {
 		case slices.Contains(paths, path):
 			return api.Conflictf("%s already has data", path).WithHint("use `piccolo volume import` to replace it")
@@ -83,7 +113,7 @@ func (s *server) fill(ctx context.Context, p auth.Principal, r FillRequest) erro
 			return api.Conflictf("app %s has too many directories: the limit is %d", r.App, maxFilled).
 				WithHint("delete some with `piccolo volume rm`")
 		}
-		return err
+		return nil
 	}
 	if err := checkUnused(); err != nil {
 		return err

@@ -2,6 +2,7 @@ package compose
 
 import (
 	"os"
+	"path"
 	"slices"
 	"strings"
 
@@ -56,12 +57,8 @@ func (p *project) deployedHome(_, service string) (home Home) {
 // findHostPaths decides which uses remain host paths, or converts them. Parents must come first. The paths in others are
 // known to be something else.
 func (p *project) findHostPaths(sp *space, uses []use, others []string) {
-	// A conversion that did not complete has left a copy, which lacks what the service has written since.
 	for _, u := range uses {
-		_, isMounted := sp.Current[workload.OwnPath(p.app.Name, ownName(u.rel))]
-		if !isMounted && sp.stillMountsHostPath(u) {
-			sp.roots = slices.DeleteFunc(sp.roots, func(root string) bool { return root == u.rel })
-		}
+		p.ignoreOutdatedCopy(sp, u, others)
 	}
 	for _, u := range uses {
 		from := sp.formerHostPath(u, others)
@@ -80,6 +77,38 @@ func (p *project) findHostPaths(sp *space, uses []use, others []string) {
 			sp.Current[workload.OwnPath(p.app.Name, ownName(u.rel))] = "" // the copy takes the place of first contents
 		}
 	}
+}
+
+// ignoreOutdatedCopy removes the root that a conversion of u has left if it did not complete. That copy lacks what the
+// service has written to the host path since.
+func (p *project) ignoreOutdatedCopy(sp *space, u use, others []string) {
+	own := workload.OwnPath(p.app.Name, ownName(u.rel))
+	from := sp.formerHostPath(u, others)
+	if _, inUse := sp.Current[own]; inUse || from == "" || !slices.Contains(sp.roots, u.rel) {
+		return
+	}
+	switch {
+	case sp.stillMountsHostPath(u), sp.wasLastMounted(from) && !sp.wasLastMounted(own):
+		sp.roots = slices.DeleteFunc(sp.roots, func(root string) bool { return root == u.rel })
+	case !sp.wasLastMounted(own): // the app was removed, and with it the revisions that tell which one it used last
+		f := p.finding(written(u.rel)+" gets the files in the cluster, not those of its former host path "+from,
+			"if its conversion was rolled back, mount "+from+" instead", "services", u.service, "volumes", "~"+u.Target)
+		f.Warning = true
+		p.warn(f)
+	}
+}
+
+// wasLastMounted reports whether a service mounts source in its latest revision.
+func (sp *space) wasLastMounted(source string) bool {
+	return slices.ContainsFunc(sp.Services, func(s workload.Service) bool {
+		return slices.ContainsFunc(s.Spec.Mounts, func(m workload.Mount) bool { return m.Source == source })
+	})
+}
+
+// MayBeCopyOf reports whether own is the path in an app's space that the conversion of a host path would have filled.
+func MayBeCopyOf(own, hostPath string) bool {
+	sameName := strings.HasSuffix(hostPath, "/"+projectPath(path.Base(own)))
+	return sameName && workload.PathWithin(own, workload.AppsDir) && !workload.PathWithin(hostPath, workload.AppsDir)
 }
 
 // hostPathAt returns the mount of a host path that a service had at target in its latest revision.
@@ -144,9 +173,13 @@ func (s *service) leave(m workload.Mount, rel string) workload.Mount {
 	if err != nil {
 		return m
 	}
+	hint := "run `piccolo deploy --convert-paths` once"
+	if s.space.InChildren {
+		hint = "copy your edits to the nodes of the child clusters"
+	}
 	if entries, err := os.ReadDir(m.Source); !info.IsDir() || err != nil || len(entries) > 0 {
 		s.warnAlways(written(rel)+" is a host path since an earlier deploy, so deploys do not deliver its edits",
-			"run `piccolo deploy --convert-paths` once", "volumes", "~"+m.Target)
+			hint, "volumes", "~"+m.Target)
 	}
 	return m
 }

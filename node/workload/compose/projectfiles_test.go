@@ -64,6 +64,20 @@ func TestProjectMountsBecomeUploadsOrOwnPaths(t *testing.T) {
 			Current:  map[string]string{"/srv/shop/conf": ""},
 			Paths:    []string{"/srv/shop/conf", ownSpace + "conf"},
 		}},
+		"interrupted, with another target": {"./conf:/d", "host/conf:/d", compose.Past{
+			Services: earlier("/srv/shop/conf", false).Services,
+			Current:  map[string]string{"/srv/shop/conf": ""},
+			Paths:    []string{"/srv/shop/conf", ownSpace + "conf"},
+		}},
+		"interrupted, with another service": {"./conf:/c", "host/conf:/c", compose.Past{
+			Services: []workload.Service{{Name: "old", Spec: earlier("/srv/shop/conf", false).Services[0].Spec}},
+			Paths:    []string{"/srv/shop/conf", ownSpace + "conf"},
+		}},
+		"completed, with another target": {"./data:/d", "own/data:/d", compose.Past{
+			Services: append(earlier(ownSpace+"data", false).Services,
+				workload.Service{Name: "old", Spec: earlier("/srv/shop/data", false).Services[0].Spec}),
+			Paths: []string{"/srv/shop/data", ownSpace + "data"},
+		}},
 		"large read-only file": {"./large/x:/c:ro", "archive:/c upload", compose.Past{Layers: true}},
 		"existing":             {"./conf:/c, ./data:/d", "host/conf:/c own/data:/d", earlier("/srv/shop/conf", false)},
 		"existing read-only":   {"./conf:/c:ro", "host/conf:/c", earlier("/srv/shop/conf", true)},
@@ -258,6 +272,46 @@ func TestAbsolutePathInTheProjectIsAHostPath(t *testing.T) {
 	}
 }
 
+func TestSpellingOfEachMountDecidesWhetherItComesAlong(t *testing.T) {
+	const web = "services: {web: {image: web, volumes: [%s]}}"
+	for name, c := range map[string]struct{ volumes, other, want string }{
+		"after a longer absolute target": {volumes: "/mnt/media:/data/media, ./conf:/data", want: "own"},
+		"after a longer relative target": {volumes: "./new:/data/new, DIR/conf:/data", want: "host"},
+		"target with a slash":            {volumes: "{type: bind, source: DIR/conf, target: /data/}", want: "host"},
+		"absolute variable":              {volumes: `"${UPLOADS}:/data"`, want: "host"},
+		"relative default":               {volumes: `"${UNSET:-./conf}:/data"`, want: "own"},
+		"working directory":              {volumes: `{type: bind, source: "${PWD}/conf", target: /data}`, want: "own"},
+		"home":                           {volumes: `"~/conf:/data"`, want: "host"},
+		"read-only in the home":          {volumes: `"~/conf:/data:ro"`, want: "host"},
+		"overridden by an absolute path": {"./conf:/data", fmt.Sprintf(web, "DIR/conf:/data"), "host"},
+		"overridden by a relative path":  {"DIR/conf:/data", fmt.Sprintf(web, "./conf:/data"), "own"},
+		"extended": {
+			other: `services: {web: {extends: x}, x: {image: web, volumes: ["${PWD}/conf:/data"]}}`, want: "own",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o := mounting(t, "", compose.Past{})
+			t.Setenv("HOME", o.Dir)
+			o.Env = map[string]string{"PWD": o.Dir, "UPLOADS": o.Dir + "/conf"}
+			for file, text := range map[string]string{"compose": fmt.Sprintf(web, c.volumes), "compose.override": c.other} {
+				if text != "" {
+					runtest.OK(t, os.WriteFile(o.Dir+"/"+file+".yaml", []byte(strings.ReplaceAll(text, "DIR", o.Dir)), 0o644))
+				}
+			}
+			want := map[string]string{"own": ownSpace + "conf", "host": o.Dir + "/conf"}[c.want]
+			mounts := service(t, load(t, o), "web").Spec.Mounts
+			if !slices.ContainsFunc(mounts, func(m workload.Mount) bool { return m.Target == "/data" && m.Source == want }) {
+				t.Errorf("mounts = %+v, want %s at /data", mounts, want)
+			}
+		})
+	}
+}
+
+func TestRemovedAppWithAHostPathAndItsCopyIsToldAboutBoth(t *testing.T) {
+	r := load(t, mounting(t, "./conf:/c", compose.Past{Paths: []string{ownSpace + "conf", "/srv/shop/conf"}}))
+	contains(t, fmt.Sprint(r.Warnings), "not those of its former host path /srv/shop/conf")
+}
+
 func TestEarlierHostPathWarnsThatEditsDoNotArrive(t *testing.T) {
 	awaited := workload.Mount{Type: workload.MountBind, Source: "/srv/shop/conf", Target: "/c"}
 	past := compose.Past{Services: []workload.Service{{Name: "web", Spec: workload.ContainerSpec{Mounts: []workload.Mount{awaited}}}}}
@@ -267,6 +321,12 @@ func TestEarlierHostPathWarnsThatEditsDoNotArrive(t *testing.T) {
 	}
 	if m := r.App.Services[0].Spec.Mounts[0]; m.CreatePath {
 		t.Errorf("mount = %+v, want no node to create a path that was left to the user", m)
+	}
+
+	past.InChildren = true
+	r = load(t, mounting(t, "./conf:/c", past))
+	if notes := fmt.Sprint(r.Warnings); !strings.Contains(notes, "do not deliver its edits") || strings.Contains(notes, "--convert-paths") {
+		t.Errorf("got the notes %s, want a warning without the flag that child clusters refuse", notes)
 	}
 }
 

@@ -1,7 +1,6 @@
 package compose
 
 import (
-	"cmp"
 	"maps"
 	"path"
 	"slices"
@@ -23,6 +22,8 @@ type Past struct {
 	Paths []string
 	// Convert gives up the host paths that earlier deploys have made of project paths; see Result.Conversions.
 	Convert bool
+	// InChildren means that the app runs in child clusters, where host paths cannot be converted.
+	InChildren bool
 	// Layers means that the caller supports Result.Layered.
 	Layers bool
 	// Partial means that the project may lack the read-only paths that were uploaded before, as a file in the console's
@@ -94,7 +95,7 @@ func (p *project) planSpace() {
 	for name, s := range p.compose.Services {
 		for _, v := range s.Volumes {
 			if rel := p.relative(clean(v.Source)); v.Type == types.VolumeTypeBind && rel != "" {
-				absolute := strings.HasPrefix(p.spelledSource(name, v.Target), "/")
+				absolute := p.isSpelledAbsolute(name, v)
 				uses = append(uses, use{ServiceVolumeConfig: v, service: p.names[name], rel: rel, absolute: absolute})
 			} else {
 				outside = append(outside, clean(v.Source))
@@ -117,16 +118,6 @@ func (p *project) planSpace() {
 	p.findHostPaths(sp, uses, slices.Concat(outside, sp.absolute))
 	sp.addRoots(uses)
 	p.space = sp
-}
-
-// spelledSource returns the source of a service's mount as the file has it, without variables substituted, or "".
-func (p *project) spelledSource(service, target string) string {
-	short := p.sources.value([]string{"services", service, "volumes", "~:" + target})
-	long := p.sources.value([]string{"services", service, "volumes", "~" + target, "source"})
-	if n := cmp.Or(short, long); n != nil {
-		return n.Value
-	}
-	return ""
 }
 
 // takeAbsolute sets sp.absolute, and returns the other uses. A path that the cluster already has stays there, however

@@ -1,14 +1,18 @@
 package compose
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/loader"
+	"github.com/compose-spec/compose-go/v2/paths"
+	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/compose-spec/compose-go/v2/tree"
 	"github.com/compose-spec/compose-go/v2/types"
+	"go.yaml.in/yaml/v4"
 
 	"piccolo.io/piccolo/node/workload"
 )
@@ -31,6 +35,67 @@ func (p *project) recordMountSources(o *loader.Options) {
 			return source, nil
 		}
 	}
+}
+
+// isSpelledAbsolute reports whether the files give the source of a service's mount as an absolute path or as one in the
+// home directory, directly or through a variable. ${PWD} counts as a way to spell a relative path.
+func (p *project) isSpelledAbsolute(service string, v types.ServiceVolumeConfig) bool {
+	if strings.HasPrefix(p.spelledSource(service, clean(v.Target)), ".") {
+		return false
+	}
+	// An included file may have variables of its own, so only compose-go knows the result.
+	for source := range p.mountSources {
+		if clean(paths.ExpandUser(source)) == clean(v.Source) {
+			return true
+		}
+	}
+	return false
+}
+
+// spelledSource returns the source of a service's mount at target before it is made absolute, or "".
+func (p *project) spelledSource(service, target string) string {
+	at := p.sources.asWritten([]string{"services", service, "volumes"})
+	for range maxDepth {
+		for _, s := range slices.Backward(p.sources) {
+			for _, doc := range slices.Backward(s.docs) {
+				for _, mount := range slices.Backward(contentOf(nodeAt(root(doc), at...))) {
+					if source, to := p.spelledMount(mount); clean(to) == target {
+						return source
+					}
+				}
+			}
+		}
+		base := p.sources.extended(at)
+		if base == "" {
+			break
+		}
+		at = []string{at[0], base, "volumes"}
+	}
+	return ""
+}
+
+// spelledMount returns the source and the target of a mount in either syntax. It substitutes "." for ${PWD}.
+func (p *project) spelledMount(mount *yaml.Node) (source, target string) {
+	lookup := func(name string) (string, bool) {
+		if name == "PWD" {
+			return ".", true
+		}
+		return p.env.Resolve(name)
+	}
+	text := func(n *yaml.Node) string {
+		if n == nil {
+			return ""
+		}
+		// compose-go has reported the errors.
+		expanded, _ := template.SubstituteWithOptions(cmp.Or(n.Alias, n).Value, lookup, template.WithoutLogging)
+		return expanded
+	}
+	if short := text(mount); short != "" {
+		source, rest, _ := strings.Cut(short, ":")
+		target, _, _ := strings.Cut(rest, ":")
+		return source, target
+	}
+	return text(nodeAt(mount, "source")), text(nodeAt(mount, "target"))
 }
 
 // checkTildes checks the mounts of a source such as ~data. That is a path in the project, but older versions of Docker

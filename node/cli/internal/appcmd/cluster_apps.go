@@ -18,15 +18,25 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-// pastOfChildren is like past, for an app of child clusters. It sets a.inChildren.
+// pastOfChildren is like past, for an app of child clusters. It sets a.inChildren and a.parentTooOld.
 func (a *Commands) pastOfChildren(ctx context.Context, conn *client.HTTP, app string) (compose.Past, error) {
 	var err error
 	a.inChildren, err = deploy.GetClusterAppMounts.Call(ctx, conn, app)
 	if err != nil && kit.NotFound(err) {
-		err = api.Conflictf("this cluster is too old to send the files of a project to child clusters").
-			WithHint("upgrade it with `piccolo upgrade`")
+		a.parentTooOld = true
+		err = nil
 	}
-	return deploy.Past([]workload.App{a.inChildren}, nil), err
+	past := deploy.Past([]workload.App{a.inChildren}, nil)
+	past.InChildren = true
+	return past, err
+}
+
+// replacesHostPaths reports whether a service gets project files that release 1.0 has left to host paths. That release
+// sent only small read-only files.
+func replacesHostPaths(s workload.Service) bool {
+	isOwn := func(m workload.Mount) bool { return workload.PathWithin(m.Source, workload.AppsDir) }
+	return slices.ContainsFunc(s.Spec.Mounts, isOwn) ||
+		slices.ContainsFunc(s.Spec.Secrets, workload.SecretUse.FromProject)
 }
 
 // deployToChildren deploys an app to the child clusters.
@@ -47,6 +57,10 @@ func (a *Commands) deployToChildren(c *ucli.Context, conn *client.HTTP, files []
 	read, err := a.readCompose(c, conn, files)
 	if err != nil {
 		return err
+	}
+	if a.parentTooOld && slices.ContainsFunc(read.App.Services, replacesHostPaths) {
+		return api.Conflictf("this cluster is too old to send directories or writable files to child clusters").
+			WithHint("run `piccolo upgrade RELEASE`, or mount host paths by their absolute names")
 	}
 	if read.Selected != nil {
 		return api.Invalidf("flag --clusters deploys a whole app").WithHint("omit the services")

@@ -20,6 +20,8 @@ type Commands struct {
 	kept deploy.KeptProject
 	// inChildren has the mounts of the app that is being deployed to child clusters.
 	inChildren workload.App
+	// parentTooOld means that the cluster cannot tell them.
+	parentTooOld bool
 }
 
 // New returns the commands for one invocation.
