@@ -39,9 +39,6 @@ func TestPictures(t *testing.T) {
 		return strings.TrimSpace(out)
 	}
 	c.caFile = fmt.Sprintf("/proc/%s/root/var/lib/piccolo/%s", do("init-pid", "1"), pki.CACrtFile)
-	for _, board := range []string{"1", "2", "3"} {
-		do("exec", board, "--", "sh", "-c", ownLoad+daemonLoad)
-	}
 	do("exec", "1", "--", "piccolo", "image", "push", "--name", "localhost/busybox:1.37", "/root/real.tar")
 	b := c.browser()
 	b.signIn(do("exec", "1", "--", "cat", "/var/lib/piccolo/admin.token"))
@@ -88,6 +85,10 @@ func TestPictures(t *testing.T) {
 	do("heal")
 	b.waitFor(`!document.querySelector('.picture .bad-link') && document.querySelectorAll('.thing.ok').length === 3`)
 
+	// The last picture shows the loss of two boards, which three masters would not survive.
+	do("exec", "1", "--", "piccolo", "node", "demote", "board3")
+	do("exec", "1", "--", "piccolo", "node", "demote", "board2")
+	b.waitFor(`!document.querySelector('.picture .bad-link') && document.querySelectorAll('.thing.ok').length === 3`)
 	do("unplug", "3")
 	b.waitFor(`document.querySelector('.picture .cable.cut')`)
 	b.waitFor(`!/board1 to board3\s+Reachable/.test(document.body.innerText)`)
@@ -101,9 +102,6 @@ func TestPictures(t *testing.T) {
 	b.waitText("MiB")
 	b.picture(dir, "app")
 }
-
-// daemonLoad extends ownLoad to a daemon that is already running, in its own mount namespace.
-const daemonLoad = " && nsenter -m -t $(systemctl show --value -p MainPID piccolo) mount --bind /run/loadavg /proc/loadavg"
 
 const dashboardApp = `services:
   web:

@@ -1,4 +1,4 @@
-# Merged over compose.yaml by `make demo`: the database has a copy on a second board, and a sensor keeps publishing.
+# Merged over compose.yaml by `make demo`: each volume has a copy on a second board and a backup, and a sensor keeps publishing.
 # The demo needs no registry: it pushes one image with all these programs under each of the names below.
 
 # All boards share one machine, which may be busy. A start period ends with the first passed check, so a long one costs nothing.
@@ -26,7 +26,7 @@ services:
     <<: *slow
     image: localhost/mosquitto:2
     deploy:
-      placement: {constraints: !override [node.hostname==board1]}
+      placement: {constraints: !override [node.hostname!=board3]}
   sensor:
     image: localhost/mosquitto:2
     init: true
@@ -36,4 +36,6 @@ services:
 
 volumes:
   pgdata:
-    x-piccolo: {copies: 1, size: 256m}
+    x-piccolo: {copies: 1, backup: shelf, size: 256m}
+  mqtt-data:
+    x-piccolo: {copies: 1, backup: shelf, size: 64m}
