@@ -2,6 +2,7 @@ package alerting
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/mail"
 	"net/url"
@@ -113,13 +114,14 @@ func (c Config) Uses(secret string) bool {
 // invalid returns an error prefixed with a field path, such as rules[0].when. The CLI parses the path to find the line
 // number.
 func invalid(place, format string, args ...any) error {
-	return fieldError{topology.Invalidf("%s: %s", place, fmt.Sprintf(format, args...)), place}
+	cause := fmt.Sprintf(format, args...)
+	return fieldError{topology.Invalidf("%s: %s", place, cause), place, cause}
 }
 
 // fieldError is an error in one field of the configuration.
 type fieldError struct {
 	error
-	field string
+	field, cause string
 }
 
 func (e fieldError) Field() string { return e.field }
@@ -252,6 +254,18 @@ func channelTypes() map[string]needs {
 		Matrix:     {url: "https://matrix.example.org", secret: "the access token", to: "a room ID"},
 		Gotify:     {url: "https://gotify.example.org", secret: "the application's token"},
 	}
+}
+
+// RequiredSecret describes the secret that a type of channel requires, or returns "" if it requires none.
+func RequiredSecret(channelType string) string { return channelTypes()[channelType].secret }
+
+// Validate is like Config.Validate for one channel. Its error does not refer to a position in a configuration.
+func (ch Channel) Validate(secrets Secrets) error {
+	err := cmp.Or(validateName("", ch.Name, false), ch.validate("", secrets))
+	if e, ok := errors.AsType[fieldError](err); ok {
+		return topology.Invalidf("%s", e.cause)
+	}
+	return err
 }
 
 // SecretIsURL reports whether the channel's secret holds the whole URL.

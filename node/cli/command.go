@@ -60,6 +60,7 @@ func (a *app) commands() []kit.Command {
 		placeOf("key"),
 		a.cluster.AuditCommands(),
 		a.cluster.TokenCommands(),
+		a.cluster.CACommands(),
 		a.cluster.TopologyCommands(),
 		a.cluster.ClusterCommands(),
 		placeOf("upgrade"),

@@ -39,7 +39,7 @@ Run the cluster:
   topology, cluster	change cluster settings; link several clusters
 
 Manage access:
-  login, context	log in to a cluster; switch between clusters
+  login, context, ca	log in; switch between clusters; save the CA certificate
   user, key, token, audit	manage users and credentials; see who changed what
 
 On a board:

@@ -64,6 +64,33 @@ func TestEverydayCommandsMatchTranscripts(t *testing.T) {
 	h.chapter("3-mistakes", h.mistakes)
 	h.chapter("4-access-and-data", h.accessAndData)
 	h.chapter("5-nodes", h.nodes)
+	h.chapter("6-channels-and-ca", h.channelsAndCA)
+}
+
+// channelsAndCA adds channels on loopback, at a port on which nothing listens.
+func (h household) channelsAndCA() {
+	h.run("alert add phone ntfy http://127.0.0.1:1/topic")
+	h.run("alert add phone ntfy http://127.0.0.1:1/other")
+	h.run("alert add phone ntfy http://127.0.0.1:1/other --replace")
+	h.run("alert add chat slack")
+	h.run("alert add chat pigeon")
+	h.write("../hook.txt", "not a URL\n")
+	h.run("alert add chat slack --credentials ../hook.txt")
+	h.write("../hook.txt", "http://127.0.0.1:1/hook\n")
+	h.run("alert add chat slack --credentials ../hook.txt --ca missing")
+	h.run("secret ls")
+	h.run("alert add chat slack --credentials ../hook.txt")
+
+	h.run("ca save")
+	h.run("ca save")
+	h.run("ca save compose.yaml")
+	saved, err := os.ReadFile(filepath.Join(h.project, "ca.crt"))
+	h.must(err)
+	own, err := os.ReadFile(filepath.Join(filepath.Dir(h.cluster.Init.AdminToken), "ca.crt"))
+	h.must(err)
+	if string(saved) != string(own) {
+		h.t.Errorf("ca save wrote %q, want the master's %q", saved, own)
+	}
 }
 
 func (h household) provideImages(n *nodetest.Node) {

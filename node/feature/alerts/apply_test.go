@@ -58,3 +58,15 @@ func TestApplyNamesWhatItRemoves(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestAddedChannelReceivesAlertsDespiteRoutes(t *testing.T) {
+	before := alerting.Config{Channels: []alerting.Channel{{Name: "mail"}}, Routes: []alerting.Route{{Channels: []string{"mail"}}}}
+	added := withChannel(before, alerting.Channel{Name: "phone"})
+	if len(added.Channels) != 2 || len(added.Routes) != 2 || added.Routes[1].Channels[0] != "phone" {
+		t.Errorf("got %+v, want a route to the new channel", added)
+	}
+	replaced := withChannel(before, alerting.Channel{Name: "mail", Type: alerting.Email})
+	if len(replaced.Channels) != 1 || len(replaced.Routes) != 1 || replaced.Channels[0].Type != alerting.Email {
+		t.Errorf("got %+v, want the channel replaced and its routes kept", replaced)
+	}
+}

@@ -16,7 +16,7 @@ func Commands() []op.Command {
 			"Any other alert stays active until its cause is resolved, but is no longer repeated or escalated.",
 		Examples: []string{"piccolo alert ack NodeLost-n-6763e580b377"},
 		Action:   op.Custom(runAcknowledge),
-	}, {
+	}, addCommand(), {
 		Path: "alert config", Usage: "print the channels, rules and routes as input for `alert apply`",
 		Examples: []string{"piccolo alert config > alerts.yaml"},
 		Action:   op.Custom(runConfig),
@@ -55,7 +55,7 @@ func runConfig(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
 	config, err := api.GetAlertConfig.Call(ctx, c, op.None{})
 	if err == nil && len(config.Channels) == 0 {
 		op.TerminalOf(ctx).Note("No channels are configured, so no notifications are sent. " +
-			"See `piccolo alert apply --help`.")
+			"See `piccolo alert add --help`.")
 	}
 	return op.Output{Value: config, YAML: true}, err
 }

@@ -17,7 +17,7 @@ func (a *Commands) AlertCommands() []kit.Command {
 		Examples: []string{
 			"piccolo alert ls",
 			"piccolo alert ack ID",
-			"piccolo alert apply alerts.yaml",
+			"piccolo alert add phone ntfy https://ntfy.sh/YOUR-TOPIC",
 			"piccolo alert test phone",
 		},
 	}, {
