@@ -45,15 +45,13 @@ func withHostAccess(p auth.Principal, app workload.App) error {
 // usage holds each app's revisions that are desired, running, or would be restored after a failure.
 type usage map[string][]workload.App
 
-// inUse returns the usage of an app, or of all apps for "".
-func (s *Service) inUse(name string) usage {
+// inUse returns the usage of all apps.
+func (s *Service) inUse() usage {
 	numbers := map[string][]int{}
 	for _, a := range s.AppStatus.Apps() {
-		if name == "" || a.Name == name {
-			numbers[a.Name] = []int{a.Revision, a.Running}
-		}
+		numbers[a.Name] = []int{a.Revision, a.Running}
 	}
-	for _, i := range s.Knowledge.Instances(name) {
+	for _, i := range s.Knowledge.Instances("") {
 		numbers[i.App] = append(numbers[i.App], i.Revision)
 	}
 	out := usage{}
@@ -65,7 +63,36 @@ func (s *Service) inUse(name string) usage {
 }
 
 // mayReach checks that p may change or exec into the app in its current state.
+//
+// A login service receives the cookies of the websites that use it, and decides who enters them. So p must also be able
+// to reach the apps of those websites, even if the login service does not exist yet.
 func (u usage) mayReach(p auth.Principal, name string) error {
+	if err := u.mayReachItself(p, name); err != nil {
+		return err
+	}
+	for _, user := range u.behindLoginOf(name) {
+		if u.mayReachItself(p, user) != nil {
+			return forbidden(p, "app %s provides the login of an app that is out of this user's reach", name)
+		}
+	}
+	return nil
+}
+
+// behindLoginOf returns the other apps whose websites use a login service of the named app, directly or not.
+func (u usage) behindLoginOf(name string) []string {
+	found := []string{name}
+	for i := 0; i < len(found); i++ {
+		usesLogin := func(a workload.App) bool { return a.UsesLoginOf(found[i]) }
+		for user, revisions := range u {
+			if slices.ContainsFunc(revisions, usesLogin) && !slices.Contains(found, user) {
+				found = append(found, user)
+			}
+		}
+	}
+	return found[1:]
+}
+
+func (u usage) mayReachItself(p auth.Principal, name string) error {
 	if !p.Sees(name) {
 		return forbidden(p, "access is limited to these apps: %s", strings.Join(p.Rights.Apps, ", "))
 	}
@@ -86,7 +113,7 @@ func (s *Service) mayReach(p auth.Principal, name string) error {
 	if !p.Confined() {
 		return nil
 	}
-	return s.inUse(name).mayReach(p, name)
+	return s.inUse().mayReach(p, name)
 }
 
 // mayEndSource checks that p may make an app stop following its source, and returns a note if it has one. The source's
@@ -115,7 +142,7 @@ func (s *Service) mayEnter(ctx context.Context, p auth.Principal, node string, c
 	}
 	app := c.Labels[workload.LabelApp]
 	cluster := c.Labels[workload.LabelCluster]
-	used := s.inUse(app)
+	used := s.inUse()
 	if len(used[app]) == 0 || cluster != "" && cluster != s.Knowledge.Topology().ID {
 		return forbidden(p, "the container does not belong to an app")
 	}
@@ -145,7 +172,7 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 	if err := s.fresh(ctx); err != nil {
 		return err
 	}
-	used := s.inUse("")
+	used := s.inUse()
 	if err := used.mayReach(p, app.Name); err != nil {
 		return err
 	}
@@ -157,6 +184,9 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 		sendsSameLogs := func(a workload.App) bool { return a.SendsLogs(service.Logs) }
 		if service.Logs.Remote() && !slices.ContainsFunc(now, sendsSameLogs) {
 			return forbidden(p, "service %s sends its logs to a custom address", service.Name)
+		}
+		if err := used.mayUseLogin(p, app.Name, service); err != nil {
+			return err
 		}
 		if key := newHook(now, service); key != "" && !may(p, auth.ContainersExec) {
 			return forbidden(p, "service %s has a new %s hook, which requires the right to exec", service.Name, key)
@@ -198,6 +228,26 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 		return err
 	}
 	return s.mayDisplace(p, app, used)
+}
+
+// mayUseLogin rejects a login service out of p's reach, unless the website already has it with the same settings.
+// Another address would let p send requests to that service and read the answers, another header could reveal the
+// users' tokens, and the login service's rules depend on the host name and on the proxies that may state it.
+func (u usage) mayUseLogin(p auth.Principal, app string, service workload.Service) error {
+	login, has := service.Web.Login(app)
+	if !has || login.App == app || u.mayReach(p, login.App) == nil {
+		return nil
+	}
+	want := service.Web
+	same := func(s workload.Service) bool {
+		return s.Web != nil && s.Web.Host == want.Host && s.Web.TrustedProxies == want.TrustedProxies &&
+			s.Web.Access.ForwardAuth == want.Access.ForwardAuth
+	}
+	if slices.ContainsFunc(u[app], func(a workload.App) bool { return slices.ContainsFunc(a.Services, same) }) {
+		return nil
+	}
+	return forbidden(p, "service %s has a new or changed forward_auth with a service of app %s",
+		service.Name, login.App)
 }
 
 // newDelivery returns the name of a writable project path that the app has had before, but not with these files, or "".
@@ -437,7 +487,7 @@ func (s *Service) mayChangeFile(ctx context.Context, p auth.Principal, kind work
 	}
 	f, _ := s.FileStore.File(kind, name) // a new file has no users
 	f.Name = name
-	return s.inUse("").mayOwnFile(p, kind, f)
+	return s.inUse().mayOwnFile(p, kind, f)
 }
 
 // mayPush rejects an image name used by an app out of p's reach, because that app's next deploy would run p's image.
@@ -451,7 +501,7 @@ func (s *Service) mayPush(ctx context.Context, p auth.Principal, ref imageref.Re
 	if p.Limited() && !namedAfterOwnApp(p, ref) {
 		return forbidden(p, "the image name must start with the app name, such as %s-web", p.Rights.Apps[0])
 	}
-	used := s.inUse("")
+	used := s.inUse()
 	for _, name := range used.outOfReach(p) {
 		usesImage := func(a workload.App) bool { return slices.Contains(imagesOf(a), ref.Tagged()) }
 		if slices.ContainsFunc(used[name], usesImage) {

@@ -103,6 +103,53 @@ func TestPortsOfAStoppedApp(t *testing.T) {
 	}
 }
 
+// behind gives the service a website with a login service.
+func behind(host, address, headers string) func(*workload.App, *workload.Service) {
+	return func(_ *workload.App, s *workload.Service) {
+		login := workload.ForwardAuth{Address: address, Headers: headers}
+		s.Web = &workload.Web{Host: host, Access: workload.WebAccess{Port: 80, ForwardAuth: login}}
+	}
+}
+
+func TestLoginServiceOfAnotherApp(t *testing.T) {
+	const address = "http://web.sso/auth"
+	s := beside(t, webApp("sso", behind("sso.test", "http://web", ""))).Service
+	deploy := func(p auth.Principal, app workload.App) error {
+		return err1(api.DeployApp.Run(t.Context(), s.Router, p, deploying(app)))
+	}
+	const refused = "has a new or changed forward_auth"
+	granted := webApp("shop", behind("shop.test", address, "Remote-User"))
+	wantError(t, "its own service", deploy(shopKey(), webApp("shop", behind("shop.test", "http://web/auth", ""))), "")
+	wantError(t, "another app's service", deploy(shopKey(), granted), refused)
+	wantError(t, "an app that does not exist", deploy(shopKey(), webApp("shop", behind("shop.test", "http://web.none", ""))), refused)
+	wantError(t, "an administrator", deploy(admin, granted), "")
+	granted.Services[0].Spec.Image = "web:2"
+	wantError(t, "an update", deploy(shopKey(), granted), "")
+	for what, edit := range map[string]func(*workload.App, *workload.Service){
+		"another path":   behind("shop.test", "http://web.sso/admin", "Remote-User"),
+		"another port":   behind("shop.test", "http://web.sso:81/auth", "Remote-User"),
+		"another header": behind("shop.test", address, "Remote-User,Authorization"),
+		"another host":   behind("other.test", address, "Remote-User"),
+	} {
+		wantError(t, what, deploy(shopKey(), webApp("shop", edit)), refused)
+	}
+}
+
+func TestLoginServiceIsAsFarOutOfReachAsItsWebsites(t *testing.T) {
+	shop := webApp("shop", behind("shop.test", "http://web", ""))
+	s := beside(t, shop, webApp("sso", behind("sso.test", "http://web.shop", "")), webApp("vault", behind("vault.test", "http://web.sso", ""))).Service
+	deploy := func(apps ...string) error {
+		key := auth.Holder("ci", auth.Rights{Role: auth.RoleOperator, Apps: apps})
+		return err1(api.DeployApp.Run(t.Context(), s.Router, key, deploying(shop)))
+	}
+	const refused = "app shop provides the login of an app that is out of this user's reach"
+	wantError(t, "only the login service", deploy("shop"), refused)
+	wantError(t, "not the website behind two logins", deploy("shop", "sso"), refused)
+	wantError(t, "all apps", deploy("shop", "sso", "vault"), "")
+	wantError(t, "remove", err1(api.RemoveApp.Run(t.Context(), s.Router, admin, "shop")), "")
+	wantError(t, "a new app of that name", deploy("shop"), refused)
+}
+
 // stopping adds an instance that the node has yet to stop.
 type stopping struct{ api.Plans }
 

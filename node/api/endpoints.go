@@ -96,6 +96,9 @@ func bypassed(app workload.App, service string, p workload.PublishedPort) string
 		if v.Web.Access.BasicAuth != "" {
 			restrictions = append(restrictions, "password")
 		}
+		if v.Web.Access.Forwards() {
+			restrictions = append(restrictions, "login")
+		}
 		if v.Web.Access.AllowFrom != "" {
 			restrictions = append(restrictions, "allow_from")
 		}
@@ -225,7 +228,7 @@ func (s *Service) hosts(app workload.App, instances []workload.InstanceStatus) [
 			isTrustedHost := func(w workload.Web) bool { return w.Host == v.Web.Host && w.Trusted }
 			if !slices.ContainsFunc(n.Hosts(), isTrustedHost) && v.Web.Secret == "" {
 				e.Hint = "browsers show a warning until they trust the cluster's certificate"
-				if v.Web.Access.BasicAuth == "" {
+				if !v.Web.Access.NeedsLogin() {
 					e.Hint += "; http://" + v.Web.Host + " works too"
 				}
 			}

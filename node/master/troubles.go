@@ -25,6 +25,8 @@ const (
 	addressDown   = "AddressDown"
 	// restrictionLost is raised when an automatic rollback has removed an access restriction.
 	restrictionLost = "RestrictionLost"
+	// loginMissing is raised when a website is closed because its login service has been removed or stopped.
+	loginMissing = "LoginMissing"
 	// certificateEnding is raised when a certificate supplied in a secret is about to expire. Such certificates are not
 	// renewed automatically.
 	certificateEnding = "CertificateEnding"
@@ -43,7 +45,7 @@ const (
 // troubleKinds lists the alert kinds that updateTroubleAlerts clears when their cause is gone.
 var troubleKinds = []string{
 	nodeLost, appDown, updateFailed, masterMissing, backupOld, outdatedFile, certificateEnding, noCertificate,
-	addressDown, restrictionLost,
+	addressDown, restrictionLost, loginMissing,
 }
 
 // watchTrouble maintains one alert for each current problem in the cluster.
@@ -254,6 +256,14 @@ func (m *Master) conditions(now time.Time) []condition {
 			Message: "app " + app + " uses the replaced content of " + strings.Join(files, ", "),
 			Hint: "its next deploy uses the current content; " +
 				"store the right one with `piccolo secret create` or `piccolo config create`",
+		}, delay: workload.TroublePatience})
+	}
+	for _, w := range m.apps.ClosedWebsites() {
+		out = append(out, condition{Alert: workload.Alert{
+			ID: alertID(loginMissing, w.App+"-"+w.Service), Kind: loginMissing, App: w.App,
+			Severity: workload.SeverityError,
+			Message:  "website " + w.Address + " is closed, because its login service is removed or stopped",
+			Hint:     "deploy or start the service in its forward_auth, or run `piccolo app stop " + w.App + "`",
 		}, delay: workload.TroublePatience})
 	}
 	for host, until := range m.apps.Expiries() {

@@ -36,6 +36,7 @@ func (r *Requirement) instance(i Instance) {
 // service is like instance, for fields that only masters read.
 func (r *Requirement) service(s Service) {
 	r.need(AnonymousFormat, "x-piccolo: {disposable: …}", len(s.Disposable) > 0)
+	r.need(ForwardAuthFormat, "forward_auth", s.Web != nil && s.Web.Access.Forwards())
 }
 
 // Requires returns the format that every master must support to store the app.

@@ -40,7 +40,7 @@ func (a App) LostRestrictions(next App) (lost []string) {
 	return slices.Compact(lost)
 }
 
-// WithRestrictionsOf returns a with the settings of other's websites that a lacks or widens, and with their passwords.
+// WithRestrictionsOf returns a with the settings of other's websites that a lacks or widens, and with their logins.
 // It reports whether there are any. It does not modify a.
 func (a App) WithRestrictionsOf(other App) (_ App, changed bool) {
 	for i, s := range a.Services {
@@ -49,9 +49,9 @@ func (a App) WithRestrictionsOf(other App) (_ App, changed bool) {
 		}
 		w := *s.Web
 		if same := other.Service(s.Name); same != nil {
-			w = w.restrictedLike(same.Web)
+			w = a.restrictedLike(w, same.Web)
 		}
-		w = w.restrictedLike(other.website(w.Host + w.Path))
+		w = a.restrictedLike(w, other.website(w.Host+w.Path))
 		if w != *s.Web {
 			a.Services = slices.Clone(a.Services)
 			a.Services[i].Web = &w
@@ -61,14 +61,14 @@ func (a App) WithRestrictionsOf(other App) (_ App, changed bool) {
 	return a, changed
 }
 
-// restrictedLike returns w with the restrictions of other, which may be nil.
-func (w Web) restrictedLike(other *Web) Web {
+// restrictedLike returns a's website w with the restrictions of other, which may be nil.
+func (a App) restrictedLike(w Web, other *Web) Web {
 	if other == nil || !other.Restricted() {
 		return w
 	}
 	w.Access.Port = w.Target()
 	w.Port = 0
-	w.Access.BasicAuth = cmp.Or(other.Access.BasicAuth, w.Access.BasicAuth)
+	w.Access = a.withLoginOf(w.Access, other)
 	list := other.Access.AllowFrom
 	if list == "" {
 		return w
@@ -82,6 +82,25 @@ func (w Web) restrictedLike(other *Web) Web {
 		w.TrustedProxies = other.TrustedProxies
 	}
 	return w
+}
+
+// withLoginOf returns the access of one of a's websites with the password or login service of a newer website.
+func (a App) withLoginOf(access WebAccess, newer *Web) WebAccess {
+	login, forwards := newer.Login(a.Name)
+	loginIsGone := forwards && login.App == a.Name && a.Service(login.Service) == nil
+	switch {
+	case loginIsGone && access.NeedsLogin():
+		// The newer login would close the website for everyone. That is better than no login, but not than an old one.
+	case forwards:
+		// The service may still trust the headers that it got before, so clients must remain unable to send them.
+		f := newer.Access.ForwardAuth
+		f.Headers = strings.Join(append(f.HeaderNames(), access.ForwardAuth.headersBeyond(f)...), ",")
+		access.ForwardAuth = f
+		access.BasicAuth = ""
+	case !access.Forwards(): // for the same reason, a password never replaces a login service
+		access.BasicAuth = cmp.Or(newer.Access.BasicAuth, access.BasicAuth)
+	}
+	return access
 }
 
 // LostProtections describes the copies and backups that a has and next does not, and how to get them back. It omits
@@ -147,10 +166,17 @@ func (w *Web) lost(next *Web, address string, back bool) (lost []string) {
 	was := w.Access
 	now := next.Access
 	switch {
-	case was.BasicAuth != "" && now.BasicAuth == "":
+	case was.BasicAuth != "" && !now.NeedsLogin():
 		add("no longer requires a password")
-	case was.BasicAuth != "" && now.BasicAuth != was.BasicAuth && back:
+	case was.Forwards() && !now.NeedsLogin():
+		add("no longer requires a login")
+	case back && was.NeedsLogin() && now.BasicAuth != "" && now.BasicAuth != was.BasicAuth:
 		add("accepts its earlier passwords again")
+	case back && was.NeedsLogin() && now.ForwardAuth.Address != was.ForwardAuth.Address:
+		add("uses its earlier login service again")
+	}
+	if headers := was.ForwardAuth.headersBeyond(now.ForwardAuth); len(headers) > 0 && now.NeedsLogin() {
+		add("no longer gets " + strings.Join(headers, ", ") + " from a login service")
 	}
 	switch {
 	case was.AllowFrom == "":

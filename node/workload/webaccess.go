@@ -18,11 +18,20 @@ type WebAccess struct {
 	Port int `json:"port"`
 	// AllowFrom is a comma-separated list of the clients' addresses and networks.
 	AllowFrom string `json:"allow_from,omitempty"`
-	// BasicAuth names a secret with one USER:PASSWORD on each line.
+	// BasicAuth names a secret with one USER:PASSWORD on each line. In JSON, it is "(forward_auth)" if ForwardAuth is
+	// set, which keeps version 1.0 from serving the website.
 	BasicAuth string `json:"basic_auth,omitempty"`
 	// Version is the current version of that secret. The masters set it.
 	Version string `json:"version,omitempty"`
+	// ForwardAuth puts a login service before the website. It cannot be combined with BasicAuth.
+	ForwardAuth ForwardAuth `json:"forward_auth,omitzero"`
 }
+
+// Forwards reports whether ForwardAuth is set.
+func (a WebAccess) Forwards() bool { return a.ForwardAuth != ForwardAuth{} }
+
+// NeedsLogin reports whether clients must send a password or a session, which requires HTTPS.
+func (a WebAccess) NeedsLogin() bool { return a.BasicAuth != "" || a.Forwards() }
 
 // Restricted reports whether the website has an access restriction.
 func (w Web) Restricted() bool { return w.Access != WebAccess{} }
@@ -40,10 +49,15 @@ func (w Web) validateAccess(f findings) {
 	if w.Port != 0 {
 		f.add("a website with access must set access.port instead of port")
 	}
-	if w.Access.BasicAuth != "" {
+	switch {
+	case w.Access.BasicAuth != "" && w.Access.Forwards():
+		f.add("basic_auth and forward_auth cannot be combined")
+	case w.Access.BasicAuth != "":
 		f.check(ValidateFileName(w.Access.BasicAuth))
-	} else if w.Access.AllowFrom == "" {
-		f.add("access needs allow_from or basic_auth")
+	case w.Access.Forwards():
+		f.check(w.Access.ForwardAuth.Validate())
+	case w.Access.AllowFrom == "":
+		f.add("access needs allow_from, basic_auth or forward_auth")
 	}
 	_, err := w.Access.Networks()
 	f.check(err)

@@ -70,6 +70,7 @@ services:
        devices: exclusive, site: barn, offline: {stop_after: 10m}, move_after: 0s, disposable: [/var/cache]}
   job: {image: "job:1", healthcheck: {disable: true}, deploy: {replicas: 0}, network_mode: none}
   agent: {image: "agent:1", restart: "on-failure:2", deploy: {mode: global}, network_mode: bridge, x-piccolo: {logs: none}}
+  wiki: {image: "wiki:1", x-piccolo: {host: wiki.example.org, port: 80, forward_auth: {address: "http://auth.sso:9091/verify?a=b", headers: [Remote-User, Remote-Groups]}}}
   sidecar: {image: "side:1", restart: "no", network_mode: "container:db"}
   db:
     image: db:1

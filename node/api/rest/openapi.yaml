@@ -3641,6 +3641,14 @@ components:
         summary: {description: '`summary` is the forecast for the nodes in one line.', type: string}
       required: [summary, nodes, sites]
       type: object
+    ForwardAuth:
+      additionalProperties: false
+      description: Names the login service that decides about each request for a website.
+      properties:
+        address: {description: '`address` is a URL whose host is SERVICE for a service of the same app, or else SERVICE.APP.', type: string}
+        headers: {description: '`headers` is a comma-separated list of the login service''s response headers that the website''s service receives.', type: string}
+      required: [address]
+      type: object
     Health:
       additionalProperties: false
       description: The response to a successful probe.
@@ -5244,7 +5252,8 @@ components:
       description: Restricts a website. A request must meet every condition that is set.
       properties:
         allow_from: {description: '`allow_from` is a comma-separated list of the clients'' addresses and networks.', type: string}
-        basic_auth: {description: '`basic_auth` names a secret with one USER:PASSWORD on each line.', type: string}
+        basic_auth: {description: '`basic_auth` names a secret with one USER:PASSWORD on each line. In JSON, it is "(forward_auth)" if `forward_auth` is set, which keeps version 1.0 from serving the website.', type: string}
+        forward_auth: {$ref: '#/components/schemas/ForwardAuth', description: '`forward_auth` puts a login service before the website. It cannot be combined with `basic_auth`.'}
         port: {description: '`port` replaces the website''s own port, which must be 0. A client that drops the restriction therefore has no port to forward to.', type: integer}
         version: {description: '`version` is the current version of that secret. The masters set it.', type: string}
       required: [port]

@@ -21,6 +21,7 @@ func (m *Manager) allowed(app workload.App) error {
 		m.siteKnown,
 		m.portsFree,
 		m.checkHostRouting,
+		m.checkLogins,
 		m.hostsFree,
 		m.checkNetworkCapacity,
 		checkEgress,
@@ -214,7 +215,6 @@ func (m *Manager) checkHostRouting(app workload.App) error {
 				topology.ErrHostTaken, n.Name)
 		}
 	}
-	_, reached := addressing.Keys([]workload.App{app})
 	for _, s := range app.Services {
 		if s.Web == nil {
 			continue
@@ -226,7 +226,7 @@ func (m *Manager) checkHostRouting(app workload.App) error {
 				}
 			}
 		}
-		if slices.Contains(reached, addressing.ServiceKey(app.Name, s.Name)) {
+		if onClusterNetwork(app, s.Name) {
 			continue
 		}
 		hint := "also attach the service to a network without a subnet or driver, or publish a port instead"

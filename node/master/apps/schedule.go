@@ -261,12 +261,21 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	}
 	again := loop.Earlier(decided.Again, renew)
 	var changes []planChange
-	tables := map[topology.PortList]digest{}
+	// Nodes of one kind get the same table of the network.
+	type nodeKind struct {
+		ports       topology.PortList
+		locksLogins bool
+	}
+	tables := map[nodeKind]digest{}
 	for _, b := range situation.Boards {
 		again = loop.Earlier(again, s.untilRelease(m, b))
 		want := workload.PlanFor(config, b.Node)
 		want.Instances = decided.Plans[b.Node.ID]
 		want.Network = network.Of(b.Node.ID).Offering(b.Node.Ports)
+		kind := nodeKind{b.Node.Ports, b.Node.Format < workload.ForwardAuthFormat}
+		if kind.locksLogins {
+			want.Network = want.Network.WithLoginsLocked()
+		}
 		if want.Network != nil {
 			want.Network.Public = workload.PublicAccessOf(b.Node)
 		}
@@ -275,12 +284,12 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 		}
 		want.Standby = decided.Standby[b.Node.ID]
 		want.Features = features[b.Node.ID]
-		table, known := tables[b.Node.Ports]
+		table, known := tables[kind]
 		if want.Network == nil {
 			table = tableDigest(nil)
 		} else if !known {
 			table = tableDigest(want.Network)
-			tables[b.Node.Ports] = table
+			tables[kind] = table
 		}
 		if change, differs := s.planChange(ctx, m, b, want, table); differs {
 			changes = append(changes, change)

@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/workload"
 )
 
 // nginxConfig serves the restricted host by default. Its locations ignore case, like a server on Windows or macOS.
@@ -59,9 +60,11 @@ func startNginx(t *testing.T) []Instance {
 	return at(l)
 }
 
-func TestSpellingsWithNginx(t *testing.T) {
+func TestSpellingsWithNginx(t *testing.T) { withEachLogin(t, testSpellingsWithNginx) }
+
+func testSpellingsWithNginx(t *testing.T, login workload.WebAccess) {
 	nginx := startNginx(t)
-	proxy := restricted(t, nginx)
+	proxy := restricted(t, nginx, login)
 	oneOf := func(words string) *rapid.Generator[string] { return rapid.SampledFrom(strings.Split(words, " ")) }
 	hosts := rapid.Custom(func(t *rapid.T) string {
 		return oneOf("shop.test wiki.test SHOP.Test shop.test. wiki.test. [shop.test]").Draw(t, "name") + oneOf("   :80 : :80,wiki.test :x").Draw(t, "port")

@@ -17,6 +17,8 @@ type Route struct {
 	// To lists the instances that share the requests.
 	To  []Instance
 	Web workload.Web
+	// Login lists the instances of the login service that Web names.
+	Login []Instance
 	// From is the source address that the instances see. If it is zero, the kernel chooses one.
 	From netip.Addr
 	// Public limits the route on public addresses.
@@ -42,9 +44,13 @@ func (s *Server) Update(state func() rules.State) {
 			continue
 		}
 		route := Route{Web: *v.Web, From: n.Range.Node(n.Slot), Public: n.Public}
-		for _, e := range now.Endpoints(v) {
-			address := netip.AddrPortFrom(n.Address(e, v.Networks[0].Number), uint16(v.Web.Target()))
-			route.To = append(route.To, Instance{Address: address, Endpoint: e})
+		route.To = instancesOf(now, v, uint16(v.Web.Target()))
+		if login, has := v.Web.Login(v.App); has {
+			for _, other := range n.Services {
+				if other.App == login.App && other.Name == login.Service {
+					route.Login = instancesOf(now, other, login.Port)
+				}
+			}
 		}
 		routes[v.Web.Host+v.Web.Path] = route
 	}
@@ -59,6 +65,15 @@ func (s *Server) Update(state func() rules.State) {
 		return slices.Contains(now.Lost, i.Endpoint.Slot) ||
 			slices.Contains(now.Away, i.Endpoint.Slot) && !used && !now.Runs(i.Endpoint)
 	})
+}
+
+// instancesOf returns a port of each instance that serves a service.
+func instancesOf(now rules.State, v workload.NetworkService, port uint16) (out []Instance) {
+	for _, e := range now.Endpoints(v) {
+		address := netip.AddrPortFrom(now.Network.Address(e, v.Networks[0].Number), port)
+		out = append(out, Instance{Address: address, Endpoint: e})
+	}
+	return out
 }
 
 // Set replaces the routes. Each key is a host name followed by the route's path, if it has one.
@@ -83,6 +98,9 @@ func (s *Server) Set(all map[string]Route) {
 // current returns the present version of a request's route. It has no instances if the request has not
 // passed its restrictions.
 func (s *Server) current(r request) Route {
+	if r.asksFor != nil {
+		return s.current(request{route: *r.asksFor, host: r.host}).toLogin()
+	}
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for _, route := range s.routes[r.host] {

@@ -2,6 +2,7 @@ package web
 
 import (
 	"encoding/hex"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -28,7 +29,14 @@ func splitHost(header string) (name, canonical string) {
 // differs reports whether a route has a restriction that a client of the other route has not passed.
 func (r Route) differs(other Route) bool {
 	a, b := r.Web.Access, other.Web.Access
-	return r.Web.Restricted() && (a.AllowFrom != b.AllowFrom || a.BasicAuth != b.BasicAuth)
+	// A login service may have other rules for each path.
+	otherLogin := a.ForwardAuth != b.ForwardAuth || a.Forwards() && r.Web.Path != other.Web.Path
+	return r.Web.Restricted() && (a.AllowFrom != b.AllowFrom || a.BasicAuth != b.BasicAuth || otherLogin)
+}
+
+func refuseSpelling(w http.ResponseWriter) {
+	http.Error(w, "This path could refer to a restricted part of the website. Use its plain spelling.",
+		http.StatusBadRequest)
 }
 
 // ambiguous reports whether a service could read a path as part of a route with another restriction than

@@ -16,13 +16,21 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
+// withEachLogin runs a test for each kind of login.
+func withEachLogin(t *testing.T, test func(*testing.T, workload.WebAccess)) {
+	t.Run("basic_auth", func(t *testing.T) { test(t, workload.WebAccess{BasicAuth: "users"}) })
+	t.Run("forward_auth", func(t *testing.T) {
+		test(t, workload.WebAccess{ForwardAuth: workload.ForwardAuth{Address: "http://login"}})
+	})
+}
+
 // restricted starts a proxy for one program that has restricted paths and a restricted host, and returns its address.
 // No client on loopback has access to them.
-func restricted(t *testing.T, to []Instance) string {
-	lan, password := workload.WebAccess{AllowFrom: "192.0.2.0/24"}, workload.WebAccess{BasicAuth: "users"}
+func restricted(t *testing.T, to []Instance, login workload.WebAccess) string {
+	lan := workload.WebAccess{AllowFrom: "192.0.2.0/24"}
 	s, routes := New(Options{Logger: slog.New(slog.DiscardHandler)}), map[string]Route{}
 	for _, w := range []workload.Web{
-		{Host: "shop.test"}, {Host: "shop.test", Path: "/admin", Access: password}, {Host: "shop.test", Path: "/api/keys", Access: lan},
+		{Host: "shop.test"}, {Host: "shop.test", Path: "/admin", Access: login}, {Host: "shop.test", Path: "/api/keys", Access: lan},
 		{Host: "wiki.test", Access: lan}, {Host: "wiki.test", Path: "/public"},
 	} {
 		routes[w.Host+w.Path] = Route{To: to, Web: w}
@@ -50,12 +58,14 @@ func sendRaw(address, target, host string, headers ...string) (int, string, erro
 	return response.StatusCode, string(body), err
 }
 
-func TestAccessRulesCoverEverySpelling(t *testing.T) {
+func TestAccessRulesCoverEverySpelling(t *testing.T) { withEachLogin(t, testEverySpelling) }
+
+func testEverySpelling(t *testing.T, login workload.WebAccess) {
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.Host, r.RequestURI, r.Header.Get("Upgrade"), r.Header.Get("X-Original-Url"), r.Header.Get("X-Rewrite-Url"))
 	}))
 	defer service.Close()
-	proxy := restricted(t, at(service.Listener))
+	proxy := restricted(t, at(service.Listener), login)
 	check := func(host, target string, status int, arrives string, headers ...string) {
 		t.Helper()
 		got, body, err := sendRaw(proxy, target, host, headers...)

@@ -61,8 +61,10 @@ type Server struct {
 	// surrender passes the front, or nil, from Run to Drain.
 	surrender chan *front
 	forward   http.Handler
-	transport *transport
-	guard     *guard
+	// loginProxy holds the settings for the questions to login services. Each question uses a copy.
+	loginProxy *httputil.ReverseProxy
+	transport  *transport
+	guard      *guard
 	// updating serializes Update.
 	updating sync.Mutex
 
@@ -79,6 +81,7 @@ func New(o Options) *Server {
 	s := &Server{opts: o, wake: make(chan struct{}, 1), surrender: make(chan *front), guard: newGuard()}
 	s.transport = newTransport(s.current)
 	s.forward = forwarder(s.transport, o.Logger)
+	s.loginProxy = forwarder(s.transport, o.Logger)
 	return s
 }
 
@@ -106,12 +109,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	from := originOf(r, host, route.Web)
 	guarded := slices.ContainsFunc(routes, func(other Route) bool { return other.differs(route) })
 	trustedHTTPS := secure && route.Web.Trusted
-	needsPassword := at >= 0 && route.Web.Access.BasicAuth != ""
+	needsLogin := at >= 0 && route.Web.Access.NeedsLogin()
 	switch {
 	case route.Web.Challenge != nil && r.URL.Path == workload.ChallengePath+route.Web.Challenge.Token:
 		_, _ = io.WriteString(w, route.Web.Challenge.Response) // the ACME server retries
 		return
-	case from.scheme == "http" && (trustedHTTPS || needsPassword):
+	case from.scheme == "http" && (trustedHTTPS || needsLogin):
 		// Browsers cache permanent redirects forever.
 		http.Redirect(w, r, "https://"+name+r.URL.RequestURI(), http.StatusTemporaryRedirect)
 		return
@@ -119,13 +122,16 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "No service is configured for this path.", http.StatusNotFound)
 		return
 	case guarded && ambiguous(r.URL, routes, route):
-		http.Error(w, "This path could refer to a restricted part of the website. Use its plain spelling.",
-			http.StatusBadRequest)
+		refuseSpelling(w)
 		return
 	case !s.admit(w, r, route.Web, from):
 		return
 	}
 	routed := &request{route: route, from: from, host: name, hostHeader: host, guarded: guarded}
+	routed.identityHeaders = identityHeadersOf(routes)
+	if !s.askLogin(w, r, routed) {
+		return
+	}
 	s.forward.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), target{}, routed)))
 }
 
@@ -349,6 +355,11 @@ type request struct {
 	host, hostHeader string
 	// guarded means that another route of the host has a restriction that the request has not passed.
 	guarded bool
+	// identityHeaders are removed from the request, and identity is what the login service has put in their place.
+	identityHeaders []string
+	identity        http.Header
+	// asksFor is set in a question to a login service. It is the route of the client's request.
+	asksFor *Route
 }
 
 // buffers is a pool of buffers for copying bodies.
@@ -375,7 +386,9 @@ func forwarder(t *transport, logger *slog.Logger) *httputil.ReverseProxy {
 			if known.route.Web.Access.BasicAuth != "" {
 				r.Out.Header.Del("Authorization") // other websites may have the same users
 			}
-			if known.guarded { // some frameworks use these instead of the path
+			removeHeaders(r.Out.Header, known.identityHeaders...)
+			maps.Copy(r.Out.Header, known.identity)
+			if known.guarded || known.route.Web.Access.Forwards() { // some frameworks use these instead of the path
 				r.Out.Header.Del("X-Original-Url")
 				r.Out.Header.Del("X-Rewrite-Url")
 			}

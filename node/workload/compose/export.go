@@ -344,6 +344,7 @@ func describeExtension(s, implied workload.Service) doc {
 		x["certificate"] = w.Secret
 		x["allow_from"] = w.Access.AllowFrom
 		x["basic_auth"] = w.Access.BasicAuth
+		x["forward_auth"] = doc{"address": w.Access.ForwardAuth.Address, "headers": w.Access.ForwardAuth.Headers}
 		x["protocol"] = only(w.H2C, "h2c") + only(w.TLS, "https")
 		x["trusted_proxies"] = w.TrustedProxies
 	}

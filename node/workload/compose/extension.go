@@ -110,13 +110,14 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "copies", "max_loss", "size", "history", "backup":
 		err := protect(&workload.Protection{}, key, value)
 		return s.must(err == nil, fmt.Sprint(err), key)
-	case "host", "path", "port", "certificate", "protocol", "trusted_proxies", "allow_from", "basic_auth":
+	case "host", "path", "port", "certificate", "protocol", "trusted_proxies", "allow_from", "basic_auth",
+		"forward_auth":
 		return s.webSetting(key, keys)
 	}
 	return s.must(false,
 		"unknown key: use exclusive, move_after, offline, pin, beside, site, devices, metrics, logs, host, path, "+
-			"port, certificate, protocol, trusted_proxies, allow_from, basic_auth, rules, autoscale, priority, "+
-			"egress, probes, secret_env, disposable, copies, max_loss, size, history or backup", key)
+			"port, certificate, protocol, trusted_proxies, allow_from, basic_auth, forward_auth, rules, autoscale, "+
+			"priority, egress, probes, secret_env, disposable, copies, max_loss, size, history or backup", key)
 }
 
 // webSetting is like setting, for the keys that describe a website.
@@ -150,15 +151,16 @@ func (s *service) webSetting(key string, keys map[string]any) bool {
 	return s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 }
 
-// access converts allow_from and basic_auth. An empty value is an error, so that an unset variable cannot open a
-// website.
+// access converts allow_from, basic_auth and forward_auth. An empty value is an error, so that an unset variable cannot
+// open a website.
 func (s *service) access(keys map[string]any) bool {
 	from, limited := keys["allow_from"]
 	secret, guarded := keys["basic_auth"]
-	if !limited && !guarded {
+	login, forwards := keys["forward_auth"]
+	if !limited && !guarded && !forwards {
 		return true
 	}
-	a := workload.WebAccess{Port: s.out.Web.Port, AllowFrom: networkList(from)}
+	a := workload.WebAccess{Port: s.out.Web.Port, AllowFrom: commaList(from)}
 	a.BasicAuth, _ = secret.(string)
 	if o, defined := s.compose.Secrets[a.BasicAuth]; defined {
 		var ok bool
@@ -178,10 +180,17 @@ func (s *service) access(keys map[string]any) bool {
 	if !s.must(validSecret, "must be the name of a secret with USER:PASSWORD lines", "basic_auth") {
 		return false
 	}
+	if forwards {
+		var ok bool
+		a.ForwardAuth, ok = s.forwardAuth(login)
+		if !ok || !s.must(!guarded, "cannot be combined with basic_auth", "forward_auth") {
+			return false
+		}
+	}
 	isWebPort := func(p workload.PublishedPort) bool { return p.ContainerPort == a.Port }
 	if slices.ContainsFunc(s.out.Spec.Ports, isWebPort) || s.out.Spec.NetworkMode == "host" {
 		s.warnAlways(
-			fmt.Sprintf("port %d is also reachable directly, where allow_from and basic_auth do not apply", a.Port),
+			fmt.Sprintf("port %d is also reachable directly, where the website's restrictions do not apply", a.Port),
 			"do not publish it",
 			extension, "host")
 	}
@@ -190,8 +199,8 @@ func (s *service) access(keys map[string]any) bool {
 	return true
 }
 
-// networkList returns an address or network, or a list of them, separated by commas.
-func networkList(value any) string {
+// commaList returns a value or a list of values, such as addresses, separated by commas and without spaces.
+func commaList(value any) string {
 	list, ok := value.([]any)
 	if !ok && value != nil {
 		list = []any{value}
@@ -206,7 +215,7 @@ func networkList(value any) string {
 // trustedProxies converts trusted_proxies.
 func (s *service) trustedProxies(value any) bool {
 	web := *s.out.Web
-	web.TrustedProxies = networkList(value)
+	web.TrustedProxies = commaList(value)
 	_, err := web.Proxies()
 	if err == nil {
 		*s.out.Web = web

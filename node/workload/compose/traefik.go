@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/url"
 	"path"
 	"regexp"
 	"slices"
@@ -76,7 +77,7 @@ func (p *project) traefikRoutes() {
 		}
 		hint := "publish the service's port with ports instead"
 		if len(labels.keys("http.*")) > 0 || len(labels.keys("*.routers.*")) == 0 {
-			hint = labels.replacement(s, traefikLabelsOf(p.app.Services...))
+			hint = labels.replacement(s, p.app)
 		}
 		p.warnAt("Traefik may not find this service: "+
 			"it reads only the labels of containers on its own node, and has no Swarm API", hint,
@@ -99,9 +100,10 @@ func discovers(proxy, s workload.Service) bool {
 
 // replacement returns a hint with the x-piccolo line for a service's labels, and with what that line lacks. Any service
 // of the app may define a middleware.
-func (l traefikLabels) replacement(s workload.Service, app traefikLabels) string {
+func (l traefikLabels) replacement(s workload.Service, of workload.App) string {
+	app := traefikLabelsOf(of.Services...)
 	simple := regexp.MustCompile("^Host\\([`\"]([\\w.-]+)[`\"]\\)(?: *&& *PathPrefix\\([`\"]([\\w./~-]+)[`\"]\\))?")
-	var host, prefix, secret string
+	var host, prefix, secret, loginNote string
 	var lost []string
 	for _, rule := range l.values("http.routers.*.rule") {
 		m := simple.FindStringSubmatch(rule)
@@ -131,20 +133,29 @@ func (l traefikLabels) replacement(s workload.Service, app traefikLabels) string
 		return strings.Fields(strings.ReplaceAll(strings.Join(lists, ","), ",", " "))
 	}
 	limited := false
+	hasLogin := false
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(split(l.values("http.routers.*.middlewares"))))) {
 		middleware := "http.middlewares." + strings.TrimSuffix(strings.ToLower(name), "@docker")
 		switch ranges := split(app.values(middleware + ".ip*list.sourcerange")); {
 		case len(ranges) > 0 && !limited && len(app.keys(middleware+".*")) == 1:
 			line += `, allow_from: ["` + strings.Join(ranges, `", "`) + `"]`
 			limited = true
-		case len(app.keys(middleware+".basicauth.*")) > 0 && secret == "":
+		case len(app.keys(middleware+".basicauth.*")) > 0 && !hasLogin:
 			secret = s.Name + "-users"
 			line += ", basic_auth: " + secret
+			hasLogin = true
+		case app[middleware+".forwardauth.address"] != "" && !hasLogin:
+			var value string
+			value, loginNote = forwardAuthFor(app[middleware+".forwardauth.address"],
+				split(app.values(middleware+".forwardauth.authresponseheaders")), of)
+			line += ", forward_auth: " + value
+			lost = append(lost, app.keys(middleware+".forwardauth.authresponseheadersregex")...)
+			hasLogin = true
 		case len(app.keys(middleware+".redirectscheme.*")) == 0:
 			lost = append(lost, "the middleware "+name)
 		}
 	}
-	hint := "free ports 80 and 443 and write x-piccolo: {" + line + "}"
+	hint := "free ports 80 and 443 and write x-piccolo: {" + line + "}" + loginNote
 	if secret != "" {
 		hint += ", with USER:PASSWORD lines in the secret " + secret
 	}
@@ -153,4 +164,28 @@ func (l traefikLabels) replacement(s workload.Service, app traefikLabels) string
 		hint += "; this does not replace " + strings.Join(lost, " or ") + ", which may restrict access"
 	}
 	return hint
+}
+
+// forwardAuthFor returns the value of forward_auth for a ForwardAuth middleware, and a note about its placeholders.
+func forwardAuthFor(address string, headers []string, app workload.App) (value, note string) {
+	u, err := url.Parse(address)
+	if err != nil {
+		u = &url.URL{Scheme: "http"}
+	}
+	// Traefik may have known the service by its container's name or an alias.
+	answers := func(s workload.Service) bool {
+		hasAlias := func(use workload.NetworkUse) bool { return slices.Contains(use.Aliases, u.Hostname()) }
+		return s.Name == clusterName(u.Hostname()) || slices.ContainsFunc(s.Spec.Networks, hasAlias)
+	}
+	host := "SERVICE.APP"
+	note = ", where SERVICE.APP is the login service " + u.Hostname() + " in this cluster"
+	if at := slices.IndexFunc(app.Services, answers); at >= 0 {
+		host = app.Services[at].Name
+		note = ""
+	}
+	value = fmt.Sprintf("%q", withHost(*u, host))
+	if len(headers) > 0 {
+		value = "{address: " + value + ", headers: [" + strings.Join(headers, ", ") + "]}"
+	}
+	return value, note
 }

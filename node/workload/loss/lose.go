@@ -195,8 +195,8 @@ func (s *scenario) followDependencies(outcomes []placement.Outcome, fates map[st
 	for changed := true; changed; {
 		changed = false
 		for _, o := range outcomes {
-			for _, name := range dependencies(o.Service) {
-				needed, neededAffected := fates[o.App.Name+"/"+name]
+			for _, ref := range dependencies(o.App.Name, o.Service) {
+				needed, neededAffected := fates[ref]
 				if !neededAffected || needed.Survives() {
 					continue
 				}
@@ -211,7 +211,11 @@ func (s *scenario) followDependencies(outcomes []placement.Outcome, fates map[st
 				}
 				if fate.Survives() {
 					fate.Fate = Impaired
-					fate.Weakness = dependsOn(name, "it depends on "+name)
+					fate.Weakness = dependsOn(needed.Service, "it depends on "+needed.Service)
+					if needed.App != fate.App { // its name is not shown, because the user may not see that app
+						fate.Weakness.Reason = "its login service, in another app, stays down"
+						fate.Weakness.Remedy = Remedy{Text: "apply the remedy for the service in its forward_auth"}
+					}
 					fates[fate.Ref()] = fate
 					changed = true
 				}
@@ -220,12 +224,15 @@ func (s *scenario) followDependencies(outcomes []placement.Outcome, fates map[st
 	}
 }
 
-// dependencies returns the services that a service needs while it runs.
-func dependencies(s *workload.Service) (names []string) {
+// dependencies returns the services, as APP/SERVICE, that a service of an app needs while it runs.
+func dependencies(app string, s *workload.Service) (names []string) {
 	for _, d := range s.DependsOn {
 		if !d.Optional && d.Condition != workload.ConditionCompleted {
-			names = append(names, d.Service)
+			names = append(names, app+"/"+d.Service)
 		}
+	}
+	if login, has := s.Web.Login(app); has {
+		names = append(names, login.Ref())
 	}
 	return names
 }

@@ -208,6 +208,18 @@ func TestDependentsOfAServiceThatStaysDownAreImpaired(t *testing.T) {
 	c.want("pi1", "shop/api impaired pi2 dependency; shop/cache impaired pi2 dependency; shop/db down pinned")
 }
 
+func TestWebsiteWhoseLoginServiceStaysDownIsImpaired(t *testing.T) {
+	c := newCluster(t, 3, 3)
+	c.deploy("sso", "services: {auth: {image: a, x-piccolo: {pin: pi1}}}", "pi1")
+	c.deploy("wiki", "services: {web: {image: a, x-piccolo: {pin: pi2, host: wiki.test, port: 80, forward_auth: 'http://auth.sso'}}}", "pi2")
+	for _, fate := range c.lose("pi1").Endpoints {
+		if fate.Name == "wiki.test" && fate.Fate == "impaired" && !strings.Contains(fmt.Sprint(fate), "sso") {
+			return
+		}
+	}
+	t.Errorf("got %+v, want an impaired website that does not name the other app", c.lose("pi1").Endpoints)
+}
+
 func TestDataFollowsOnlyWithACurrentCopyAndAQuorum(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	c.deploy("shop", web(volume, "x-piccolo: {copies: 2}"), "pi1")
