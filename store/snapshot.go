@@ -10,6 +10,7 @@ import (
 	"os"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/storage/backend"
 
@@ -200,6 +201,25 @@ func verifySnapshot(ctx context.Context, path string, sealer *Sealer) (SnapshotI
 	info.Foreign = db.foreign
 	info.Voters = db.voters()
 	return info, nil
+}
+
+// ReadSnapshot returns the values of a collection in a snapshot file, in key order. It skips unreadable records.
+func ReadSnapshot[T any](ctx context.Context, path string, sealer *Sealer, prefix, kind string) ([]T, error) {
+	var values []T
+	_, err := readDB(ctx, path, sealer, func(kv *mvccpb.KeyValue, _ bool) error {
+		if !bytes.HasPrefix(kv.Key, []byte(root+prefix+"/")) {
+			return nil
+		}
+		var value T
+		if _, err := decodeInto(&value, sealer, string(kv.Key), kind, kv.Value); err == nil {
+			values = append(values, value)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read snapshot %s: %w", path, err)
+	}
+	return values, nil
 }
 
 // verifyChecksum compares the last 32 bytes of the file with the SHA-256 of the rest.

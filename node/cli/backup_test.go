@@ -95,8 +95,9 @@ func TestBackupKeyNeverOverwritesAFile(t *testing.T) {
 	if again, err := os.ReadFile(file); err != nil || !bytes.Equal(again, text) {
 		t.Error("the older key was overwritten")
 	}
-	if left := files(t, b.dir); len(left) != 1 {
-		t.Errorf("files are left: %v", left)
+	left := append(files(t, b.dir), files(t, filepath.Join(b.dir, ".config", "piccolo"))...)
+	if got, want := strings.Join(left, " "), ".config recovery.key recovery-farm.key"; got != want {
+		t.Errorf("got the files %q, want %q", got, want)
 	}
 }
 

@@ -64,7 +64,7 @@ func (a *app) commands() []kit.Command {
 		a.cluster.TopologyCommands(),
 		a.cluster.ClusterCommands(),
 		placeOf("upgrade"),
-		[]kit.Command{a.board.RecoverCommand()},
+		[]kit.Command{a.board.RecoverCommand(), a.board.RestoreCommand()},
 		a.board.BackupCommands(),
 		[]kit.Command{a.LoginCommand()},
 		a.ContextCommands(),

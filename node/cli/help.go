@@ -30,7 +30,8 @@ Watch and debug:
 
 Protect data:
   volume, forecast	manage the data of apps; see what a lost node would do
-  backup, recover	back up volumes and the cluster; replace lost masters
+  backup, restore	back up volumes and the cluster; start again on new boards
+  recover	continue without lost masters
 
 Run the cluster:
   install, card	set up boards over SSH, or from an SD card

@@ -190,7 +190,8 @@ func (a *app) resolve(c *ucli.Context) error {
 		return api.Invalidf("flag --cluster is empty").WithHint("omit the flag to use the current cluster")
 	}
 	localCommands := []string{
-		"join", "leave", "reset", "check", "recover", "login", "backup restore", "upgrade board", "upgrade ssh",
+		"join", "leave", "reset", "check", "recover", "login", "restore", "backup restore", "upgrade board",
+		"upgrade ssh",
 	}
 	if s["cluster"] != "" && slices.Contains(localCommands, strings.TrimPrefix(c.Command.HelpName, "piccolo ")) {
 		return api.Invalidf("%s acts on this machine and cannot be used with --cluster", c.Command.HelpName).

@@ -46,6 +46,9 @@ func TestSubBackupRestoresCluster(t *testing.T) {
 	if !v.Opened || v.Records < 5 || !v.Complete || v.ClusterID != before.ClusterID {
 		t.Errorf("the backup is %+v", v)
 	}
+	if !slices.ContainsFunc(v.Nodes, func(n topology.Node) bool { return n.ID == subs[0].ID && n.Name == subs[0].Name }) {
+		t.Errorf("got the nodes %+v in the backup, want %s among them", v.Nodes, subs[0].Name)
+	}
 	// A sub may hold a backup from before the last join, and keeps it for most of an hour unless the key changes.
 	key, err = clusterbackup.NewKey(key.Cluster, key.Fingerprint, time.Now())
 	ok(t, err)

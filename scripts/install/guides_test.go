@@ -24,17 +24,17 @@ import (
 
 var update = flag.Bool("update", false, "record the output of the guides' commands in their pages")
 
-func TestGuideInREADME(t *testing.T)   { followGuide(t, "README.md") }
-func TestGuideToApps(t *testing.T)     { followGuide(t, "docs/apps.md") }
-func TestGuideToProjects(t *testing.T) { followGuide(t, "docs/projects.md") }
-func TestGuideToData(t *testing.T)     { followGuide(t, "docs/data.md") }
-func TestGuideToBackups(t *testing.T)  { followGuide(t, "docs/backup.md") }
-func TestGuideToNodes(t *testing.T)    { followGuide(t, "docs/nodes.md") }
-func TestGuideToNetwork(t *testing.T)  { followGuide(t, "docs/network.md") }
+func TestGuideInREADME(t *testing.T)   { followGuide(t, "README.md", 6) }
+func TestGuideToApps(t *testing.T)     { followGuide(t, "docs/apps.md", 6) }
+func TestGuideToProjects(t *testing.T) { followGuide(t, "docs/projects.md", 6) }
+func TestGuideToData(t *testing.T)     { followGuide(t, "docs/data.md", 6) }
+func TestGuideToBackups(t *testing.T)  { followGuide(t, "docs/backup.md", 7) }
+func TestGuideToNodes(t *testing.T)    { followGuide(t, "docs/nodes.md", 6) }
+func TestGuideToNetwork(t *testing.T)  { followGuide(t, "docs/network.md", 6) }
 
 // followGuide runs a page's commands on a new cluster, and compares their whole output with the page.
-func followGuide(t *testing.T, name string) {
-	r := newHomeCluster(t)
+func followGuide(t *testing.T, name string, boards int) {
+	r := newHomeCluster(t, boards)
 	page := r.source(name)
 	if !strings.Contains(page, "```console\n$ ") {
 		t.Fatalf("got no commands in %s, want some", name)
@@ -53,10 +53,10 @@ func followGuide(t *testing.T, name string) {
 	}
 }
 
-// newHomeCluster creates the masters pi1 to pi3 beside three spare boards. The shell starts in a directory with the
+// newHomeCluster creates the masters pi1 to pi3 beside at least three spare boards. The shell starts in a directory with the
 // files that docs/apps.md shows.
-func newHomeCluster(t *testing.T) *reader {
-	l := newLaptopWith(t, 16384, slices.Repeat([]string{"trixie"}, 6)...)
+func newHomeCluster(t *testing.T, boards int) *reader {
+	l := newLaptopWith(t, 16384, slices.Repeat([]string{"trixie"}, boards)...)
 	l.serveImages()
 	for _, b := range l.Boards() {
 		l.presetNodeKey(b)
@@ -98,7 +98,7 @@ func (l *laptop) wholeOutputComparison() func(shown, output string) error {
 				text = regexp.MustCompile("(?m)"+pattern).ReplaceAllString(text, strings.TrimSpace(replacement))
 			}
 		}
-		return strings.Split(text, "\n")
+		return groupByBoard(strings.Split(text, "\n"))
 	}
 	return func(shown, output string) error {
 		output = strings.ReplaceAll(output, l.release.Version, "1.0.0")
@@ -107,6 +107,23 @@ func (l *laptop) wholeOutputComparison() func(shown, output string) error {
 		}
 		return nil
 	}
+}
+
+// boardStep matches a step of a board that is set up over SSH.
+var boardStep = regexp.MustCompile(`^(pi@[\d.]+) +(copy and install|check the board)`)
+
+// groupByBoard sorts the steps that boards take in parallel by board, and keeps each board's order.
+func groupByBoard(lines []string) []string {
+	boardOf := func(line string) string { return boardStep.FindStringSubmatch(line)[1] }
+	for start := 0; start < len(lines); start++ {
+		end := start
+		for end < len(lines) && boardStep.MatchString(lines[end]) {
+			end++
+		}
+		slices.SortStableFunc(lines[start:end], func(a, b string) int { return strings.Compare(boardOf(a), boardOf(b)) })
+		start = end
+	}
+	return lines
 }
 
 // source reads a file of the repository.

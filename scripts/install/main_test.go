@@ -135,7 +135,7 @@ func (l *laptop) sshConfig(hosts string) {
 // line is the piccolo command as the user types it in the home directory. ssh ignores $HOME, so it gets its file
 // explicitly.
 func (l *laptop) line(args ...string) []string {
-	if args[0] == "install" || args[0] == "node" && (args[1] == "add" || args[1] == "replace") {
+	if args[0] == "install" || args[0] == "restore" || args[0] == "node" && (args[1] == "add" || args[1] == "replace") {
 		args = append(slices.Clone(args), "--ssh-config", l.path("ssh_config"))
 		if !slices.Contains(args, "--key") {
 			args = append(args, "--key", l.release.Key.Public)

@@ -213,7 +213,7 @@ func TestKeyFileRoundTripsAndHidesItsSecret(t *testing.T) {
 		"two keys":      string(text) + secret,
 		"mistyped":      strings.Replace(string(text), "AGE-SECRET-KEY-1", "AGE-SECRET-KEY-1Q", 1),
 		"another one's": strings.Replace(string(text), k.Recipient(), newKey(t).Recipient(), 1),
-		"large":         strings.Repeat("# padding\n", 2000) + string(text),
+		"large":         strings.Repeat("# padding\n", clusterbackup.MaxKeyFile/10) + string(text),
 		"fingerprint":   strings.Replace(string(text), fingerprint, "xyz", 1),
 	} {
 		_, err := clusterbackup.ParseKey([]byte(text))

@@ -16,8 +16,8 @@ import (
 	"piccolo.io/piccolo/topology/textfile"
 )
 
-// MaxKeyFile is the maximum size of a recovery key file, in bytes.
-const MaxKeyFile = 8 << 10
+// MaxKeyFile is the maximum size of a recovery key file, in bytes. It allows for a recovery kit in UTF-16.
+const MaxKeyFile = 64 << 10
 
 // keyPrefix begins the line with the private key.
 const keyPrefix = "AGE-SECRET-KEY-"
@@ -180,5 +180,5 @@ func parseRecipient(recipient string) (age.Recipient, error) {
 }
 
 // KeyHint says where to find the recovery key.
-const KeyHint = "use --key FILE; `piccolo install` saved it as ~/.config/piccolo/recovery-CLUSTER.key, " +
-	"and `piccolo init` as recovery.key next to admin.token"
+const KeyHint = "use --key FILE with the key or a recovery kit; `piccolo install` saved the key on its machine as " +
+	"~/.config/piccolo/recovery-CLUSTER.key, and `piccolo init` as recovery.key next to admin.token"

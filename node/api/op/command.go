@@ -94,6 +94,10 @@ type Terminal struct {
 	Service func(name string) (string, error)
 	// Upload sends a file to the master as a blob, and resumes after connection errors.
 	Upload func(path, digest string, size int64) error
+	// ConfigDir is the directory of the client's own files. It is empty if the user has no home directory.
+	ConfigDir string
+	// NodeKeyFile is where `piccolo init` saves the recovery key. It is empty unless this machine is a node.
+	NodeKeyFile string
 }
 
 type terminalKey struct{}

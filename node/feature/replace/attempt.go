@@ -127,7 +127,17 @@ func (s *server) awaitSuccessor(ctx context.Context, old topology.Node) (success
 
 // configure gives the new node the settings that a join cannot set. It may be repeated.
 func (s *server) configure(ctx context.Context, author auth.Principal, old, successor topology.Node) error {
-	var patches []api.NodePatch
+	for _, patch := range Patches(old, successor) {
+		change := api.NodeChange{Node: successor.ID, Patch: patch}
+		if _, err := api.PatchNode.Run(ctx, s.Router, author, change); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Patches returns the changes that give a successor the port lists and the former names of the old node.
+func Patches(old, successor topology.Node) (patches []api.NodePatch) {
 	if patch, needed := portsPatch(old, successor); needed {
 		patches = append(patches, patch)
 	}
@@ -135,13 +145,7 @@ func (s *server) configure(ctx context.Context, author auth.Principal, old, succ
 	for _, former := range old.FormerNames {
 		patches = append(patches, api.NodePatch{Name: &former}, api.NodePatch{Name: &old.Name})
 	}
-	for _, patch := range patches {
-		change := api.NodeChange{Node: successor.ID, Patch: patch}
-		if _, err := api.PatchNode.Run(ctx, s.Router, author, change); err != nil {
-			return err
-		}
-	}
-	return nil
+	return patches
 }
 
 // portsPatch returns the patch that gives the successor the ports that the user had listed for the old node.
@@ -206,7 +210,7 @@ func (s *server) waitingServices(refs []string) (w waiting) {
 			reason := fmt.Sprintf("%s has %d of %d instances ready", ref, service.Good, service.Wanted)
 			w.reasons = append(w.reasons, cmp.Or(service.Down, reason))
 			onItsWay := func(i workload.InstanceStatus) bool {
-				return i.App == app.Name && i.Service == service.Name && isStarting(i)
+				return i.App == app.Name && i.Service == service.Name && IsStarting(i)
 			}
 			w.progresses = w.progresses || slices.ContainsFunc(instances, onItsWay)
 		}
@@ -214,8 +218,8 @@ func (s *server) waitingServices(refs []string) (w waiting) {
 	return w
 }
 
-// isStarting reports whether an instance may become ready without a person's help.
-func isStarting(i workload.InstanceStatus) bool {
+// IsStarting reports whether an instance may become ready without a person's help.
+func IsStarting(i workload.InstanceStatus) bool {
 	if i.Node == "" || i.Failures >= 2 {
 		return false
 	}

@@ -19,8 +19,8 @@ import (
 // kind is the kind of a replacement's operation.
 const kind = "replace"
 
-// minLost is how long a node must be lost, so that a restart is not mistaken for a dead board.
-const minLost = time.Minute
+// MinLost is how long a node must be lost, so that a restart is not mistaken for a dead board.
+const MinLost = time.Minute
 
 // Replacement describes the node to replace.
 type Replacement struct {
@@ -189,7 +189,7 @@ func checkDead(n topology.Node, now time.Time) error {
 		return api.Conflictf("cannot replace node %s: it is alive (%s)", n.Name, n.Status.Word()).
 			WithHint("to retire a working board, add the new one with `piccolo node add`, "+
 				"run `piccolo node drain %s --move-volumes`, and remove the node", n.Name)
-	case now.Sub(n.LostAt()).Abs() < minLost: // the clock may have been set back since
+	case now.Sub(n.LostAt()).Abs() < MinLost: // the clock may have been set back since
 		return api.Conflictf("cannot replace node %s: it was alive less than a minute ago", n.Name).
 			WithHint("it may be restarting; try again in a minute")
 	}

@@ -38,7 +38,7 @@ func start(t *testing.T) *cluster {
 
 func (c *cluster) kill() {
 	c.old.Lose()
-	c.Skip(minLost)
+	c.Skip(MinLost)
 }
 
 // begin starts or continues a replacement, as from a machine that knows nothing about it, and returns its ID.
@@ -107,7 +107,7 @@ func TestLiveNodeIsNeverRemoved(t *testing.T) {
 	c.old.Lose()
 	refused("less than a minute ago")
 
-	c.Skip(minLost)
+	c.Skip(MinLost)
 	_, err := Get.Call(t.Context(), c.admin, "attic")
 	c.Must(err)
 	_, err = Start.Call(t.Context(), c.As(auth.RoleOperator), ReplaceRequest{Node: "attic"})

@@ -12,6 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/clusterbackup"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 )
 
 // wide encodes ASCII text as PowerShell does.
@@ -31,7 +32,7 @@ func TestReadKeyInAnyEncoding(t *testing.T) {
 			t.Fatal(err)
 		}
 		var r RestoreRequest
-		r.Key, _ = readKey(name)
+		r.Key, _ = volumebackup.KeyFor(t.Context(), nil, name)
 		sent, _ := json.Marshal(r)
 		_ = json.Unmarshal(sent, &r)
 		if got, err := r.recoveryKey(); err != nil || got.Recipient() != key.Recipient() {

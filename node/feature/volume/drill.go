@@ -165,7 +165,7 @@ func (x *drill) rebuild(ctx context.Context, r *diskRestore) (*history.Image, er
 
 type drillFlags struct {
 	Volume string `arg:""`
-	Key    string `help:"{FILE} containing the cluster's recovery key"`
+	Key    string `help:"{FILE} containing the cluster's recovery key" unset:"the key saved on this machine"`
 	Node   string `help:"{NODE} that rebuilds protected volumes (default: their writers)"`
 }
 
@@ -176,17 +176,15 @@ func drillCommand() op.Command {
 			"Each backup is downloaded and decrypted, and all its files are read. Nothing is changed or stopped. " +
 			"A protected volume needs room for a temporary image on a node. " +
 			"The exit code is 1 if a backup cannot be read, or is inconsistent.",
-		Examples: []string{"piccolo backup drill --key recovery.key"},
+		Examples: []string{"piccolo backup drill", "piccolo backup drill shop --key recovery.key"},
 		Action:   op.Custom(runDrill),
 	}
 }
 
 func runDrill(ctx context.Context, c op.Doer, f drillFlags) (out op.Output, err error) {
 	r := DrillRequest{Volume: f.Volume, Node: f.Node}
-	if f.Key != "" {
-		if r.Key, err = readKey(f.Key); err != nil {
-			return out, err
-		}
+	if r.Key, err = volumebackup.KeyFor(ctx, c, f.Key); err != nil {
+		return out, err
 	}
 	done, err := Drill.Call(ctx, c, r)
 	out = op.Output{Value: done, Columns: []string{"VOLUME", "TARGET", "STATE OF", "FILES", "SIZE", "RESULT"}}

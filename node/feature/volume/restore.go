@@ -84,6 +84,14 @@ type Restored struct {
 	Error string `json:"error,omitempty"`
 }
 
+// dataIsPresent is the only reason for skipping a volume that needs no attention.
+const dataIsPresent = "its data is present"
+
+// StillMissing reports whether a restore of all missing volumes has left this one without its data.
+func (r Restored) StillMissing() bool {
+	return r.Error != "" || r.Skipped != "" && r.Skipped != dataIsPresent
+}
+
 // Restore replaces volumes with an earlier state. Their services stop meanwhile, and the previous contents are kept.
 var Restore = op.Op[RestoreRequest, []Restored]{
 	ID: "restoreVolumes", Route: "POST /api/v1/restores", Summary: "restore volumes",
@@ -506,7 +514,7 @@ func (x *restore) findMissing(ctx context.Context) error {
 		case err != nil && !p.missing:
 			return volumebackup.Explain(err, "cannot restore %s", p.Ref())
 		case x.All && !p.missing:
-			x.skipped = append(x.skipped, Restored{Volume: p.Ref(), Node: n.Name, Skipped: "its data is present"})
+			x.skipped = append(x.skipped, Restored{Volume: p.Ref(), Node: n.Name, Skipped: dataIsPresent})
 		default:
 			wanted = append(wanted, p)
 		}

@@ -3,18 +3,14 @@ package volume
 import (
 	"context"
 	"encoding/json"
-	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
-	"piccolo.io/piccolo/topology/textfile"
 )
 
 func restoreCommand() op.Command {
@@ -25,13 +21,13 @@ func restoreCommand() op.Command {
 			"and the previous contents are kept until you run `piccolo volume rm --old`. " +
 			"Data that was on a lost or removed node is restored on another one. " +
 			"--all restores only such data, so it is safe to repeat. " +
-			"Without --key, a protected volume is restored from its history, " +
+			"With --at or --snapshot, but neither --from nor --key, a protected volume is restored from its history, " +
 			"together with the other volumes on its disk, and its previous state is kept as a snapshot. " +
 			"The old copy of an anonymous volume, as `piccolo volume ls` names it, " +
 			"goes back to its service without any option.",
 		Examples: []string{
-			"piccolo volume restore shop/pgdata --key recovery.key",
-			"piccolo volume restore shop/pgdata --from nas --key recovery.key --at 2026-05-17 --as old",
+			"piccolo volume restore shop/pgdata",
+			"piccolo volume restore shop/pgdata --from nas --at yesterday --as old",
 			"piccolo volume restore shop/pgdata --at 14:03:20",
 			"piccolo volume restore --all --key recovery.key",
 		},
@@ -43,7 +39,7 @@ type restoreFlags struct {
 	Volume   string `arg:""`
 	All      bool   `help:"restore every volume whose data is missing"`
 	From     string `help:"backup {TARGET} to read (default: the volume's)"`
-	Key      string `help:"{FILE} containing the cluster's recovery key"`
+	Key      string `help:"{FILE} containing the cluster's recovery key" unset:"the key saved on this machine"`
 	At       string `help:"restore the newest state from before {TIME}"`
 	Snapshot string `help:"restore snapshot {NAME} of a protected volume"`
 	Deleted  bool   `help:"restore a volume as it was before it was deleted and created again"`
@@ -70,8 +66,8 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 	if r.At, err = volumebackup.ParseTime(f.At, time.Now()); err != nil {
 		return out, err
 	}
-	if f.Key != "" {
-		if r.Key, err = readKey(f.Key); err != nil {
+	if f.Key != "" || needsBackups(ctx, c, r) {
+		if r.Key, err = volumebackup.KeyFor(ctx, c, f.Key); err != nil {
 			return out, err
 		}
 	}
@@ -83,23 +79,56 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 	if err != nil {
 		return out, err
 	}
-	var done []Restored
-	failure := operation.Call(ctx, c, func(id string) (err error) {
+
+	done, failure := RestoreAndWait(ctx, c, r)
+	if failure != nil && len(done) == 0 {
+		return out, failure
+	}
+	out = RestoredTable(done)
+	if failure != nil {
+		op.TerminalOf(ctx).Note("Error: " + failure.Error())
+		out.Exit = api.Classify(failure).Kind.Codes().Exit
+	}
+	return out, nil
+}
+
+// needsBackups reports whether a request without a key is for backups. A key selects them, so it must not be added to
+// a request for the history or a snapshot of a protected volume.
+func needsBackups(ctx context.Context, c op.Doer, r RestoreRequest) bool {
+	if r.Snapshot != "" {
+		return false
+	}
+	if r.All || r.From != "" || r.Deleted {
+		return true
+	}
+	scheduled, _ := volumebackup.ListStatus.Call(ctx, c, op.None{}) // the restore reports the error
+	volumes, _ := List.Call(ctx, c, VolumeQuery{})
+	for _, s := range scheduled {
+		selected := s.App != "" && (s.Name == r.Volume || s.App == r.Volume)
+		hasHistory := slices.ContainsFunc(volumes, func(v VolumeCopy) bool { return v.Ref() == s.Name && v.Disk != nil })
+		if selected && (r.At.IsZero() || !hasHistory) {
+			return true
+		}
+	}
+	return false
+}
+
+// RestoreAndWait runs a restore as an operation. If only some volumes fail, it returns all results with the error.
+func RestoreAndWait(ctx context.Context, c op.Doer, r RestoreRequest) (done []Restored, err error) {
+	err = operation.Call(ctx, c, func(id string) (err error) {
 		r.ID = id
 		done, err = Restore.Call(ctx, c, r)
 		return err
 	})
-	if failure != nil {
-		if done = partialResults(ctx, c, r.ID); len(done) == 0 {
-			return out, failure
-		}
-		op.TerminalOf(ctx).Note("Error: " + failure.Error())
-		out.Exit = api.Classify(failure).Kind.Codes().Exit
+	if err != nil {
+		return partialResults(ctx, c, r.ID), err
 	}
+	return done, nil
+}
 
-	out.Value = done
-	out.Text = "No volumes have backups."
-	out.Columns = []string{"VOLUME", "NODE", "RESULT"}
+// RestoredTable returns the output for the results of a restore.
+func RestoredTable(done []Restored) op.Output {
+	out := op.Output{Value: done, Text: "No volumes have backups.", Columns: []string{"VOLUME", "NODE", "RESULT"}}
 	for _, d := range done {
 		result := "restored to its state of " + d.Time.Local().Format(time.DateTime)
 		if d.Error != "" {
@@ -119,7 +148,7 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 		}
 		out.Rows = append(out.Rows, []any{d.Volume, d.Node, result})
 	}
-	return out, nil
+	return out
 }
 
 // partialResults returns the results of a failed restore, unless all its volumes have failed.
@@ -146,19 +175,4 @@ func namesOnSameDisk(ctx context.Context, c op.Doer, ref string) string {
 		}
 	}
 	return ref
-}
-
-// readKey returns the content of a file only if it is a recovery key, so that no other file is sent by mistake.
-func readKey(name string) (string, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return "", api.Invalidf("cannot read the recovery key: %w", err)
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, clusterbackup.MaxKeyFile+1))
-	if err != nil {
-		return "", api.Invalidf("cannot read the recovery key: %w", err)
-	}
-	_, err = clusterbackup.ParseKey(text)
-	return textfile.Decode(string(text)), err
 }

@@ -70,7 +70,7 @@ func (x *diskRestore) skipReason() string {
 	case x.unsettled != nil:
 		return "it is still being set up"
 	case !x.history.Missing(x.disk):
-		return "its data is present"
+		return dataIsPresent
 	}
 	if heirs := x.disks.Heirs(x.disk); len(heirs) > 0 && !x.IgnoreNewer {
 		return "node " + heirs[0] + " has a copy: see `piccolo volume takeover`"

@@ -10,7 +10,7 @@ umask 022
 # The release's key and the SSH configuration differ from those on a user's machine.
 piccolo() {
   case "$1 $2" in
-  "install "* | "node add" | "node replace") set -- "$@" --ssh-config ~/ssh_config --key "$KEY" --release ~/dist ;;
+  "install "* | "restore "* | "node add" | "node replace") set -- "$@" --ssh-config ~/ssh_config --key "$KEY" --release ~/dist ;;
   esac
   "$PROGRAM" "$@"
 }
@@ -98,18 +98,6 @@ protect() {
 
 await_protected() { await 'State +protected' piccolo volume show "$1"; }
 await_database() { await 'accepting' piccolo exec db -- pg_isready; }
-
-# await_given_up NODE... waits until the masters no longer take the loss of these nodes for a restart, which is after
-# five seconds. Until then, a command that needs their data says that it tries again.
-await_given_up() {
-  local node since
-  for node; do
-    since=$(piccolo node show "$node" -o json | grep -Po -m 1 '"lost_since": "\K[^"]+')
-    await '' is_past $(($(date -d "${since:?}" +%s) + 6))
-  done
-}
-
-is_past() { (($(date +%s) >= $1)); }
 
 # write_after_first_backup leaves the database with one backup, and with writes that the backup lacks. The steps that
 # "backup now" prints depend on both.

@@ -84,6 +84,8 @@ func TerminalOf(a *kit.Session, c *ucli.Context, conn *client.HTTP) op.Terminal 
 		Text:          (&kit.Grid{Session: a}).Cell,
 		Password:      a.ReadPassword,
 		ReadFile:      a.ReadText,
+		ConfigDir:     a.ConfigDir(),
+		NodeKeyFile:   a.NodeKeyFile(),
 		Service: func(name string) (string, error) {
 			app, service, err := a.FindService(c.Context, conn, name)
 			return app + "/" + service, err

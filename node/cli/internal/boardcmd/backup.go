@@ -24,6 +24,7 @@ import (
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/node/feature/volume/recoverykit"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/workload/backuprecord"
 )
@@ -84,7 +85,8 @@ func (a *Commands) BackupCommands() []kit.Command {
 			"Subs reconnect automatically: immediately if this board has the address of a former master, " +
 			"otherwise through gossip. " +
 			"Restore only if no master is running: all changes made since the backup are lost. " +
-			"Given the URL or directory of a backup target, it restores the newest backup there.",
+			"Given the URL or directory of a backup target, it restores the newest backup there. " +
+			"With a recovery kit, `piccolo restore` does this and all further steps from your laptop.",
 		Examples: []string{"piccolo backup restore farm.piccolo --key recovery.key",
 			"piccolo backup restore - --key recovery.key --name board-1 --advertise 10.0.0.1 < farm.piccolo",
 			"piccolo backup restore sftp://backup@nas/srv/piccolo --credentials id_ed25519 --key recovery.key"},
@@ -334,9 +336,38 @@ func (a *Commands) makeRecoveryKey(c *ucli.Context, conn *client.HTTP, arg []str
 	if err != nil {
 		return keyNotSet(err, key, file)
 	}
+	a.rememberKey(key, list.Value.Key)
 	return a.PrintLine(keyOutput{set, file},
 		"Recovery key %s of cluster %s saved to %s.\nKeep it in two safe places, not on a node. "+
 			"Backups cannot be decrypted without it.\n", set.Recipient, st.Value.Cluster.Name, file)
+}
+
+// rememberKey saves a new key for later commands, unless this machine is a node. It also writes a kit with the new key
+// for each saved kit with the old one. The old files stay, because they open the older backups.
+func (a *Commands) rememberKey(key clusterbackup.Key, old *backuprecord.RecoveryKey) {
+	if old != nil {
+		a.Notef("Recovery kits with the old key cannot restore later backups.")
+	}
+	if a.NodeKeyFile() != "" || a.ConfigDir() == "" {
+		return
+	}
+	ring := recoverykit.Keyring(a.ConfigDir())
+	if _, err := ring.SaveKey(key); err != nil {
+		a.Notef("Warning: commands will need --key, because the key cannot be saved in %s: %v", ring, err)
+		return
+	}
+	a.Notef("A copy of the key is in %s, so that commands need no --key.", ring)
+	if old == nil {
+		return
+	}
+	for _, k := range ring.Kits(old.Recipient) {
+		k.Key = key
+		if file, err := ring.SaveKit(k); err != nil {
+			a.Notef("Warning: cannot write a new recovery kit for target %s: %v", k.Target, err)
+		} else {
+			a.Notef("The new recovery kit for target %s is %s. Copy it to your safe places.", k.Target, file)
+		}
+	}
 }
 
 // keyNotSet removes the file of a key that the masters rejected. If the outcome is unknown, it keeps the file, which

@@ -107,7 +107,7 @@ func (a *Commands) install(c *ucli.Context) error {
 	o.Network = c.String("network")
 	o.Masters = c.Int("masters")
 	o.KnowsClusters = len(known.Contexts) > 0
-	o.KeyDir = filepath.Dir(a.ContextsPath())
+	o.KeyDir = a.ConfigDir()
 	var answer InstallOutput
 	o.Login = func(ctx context.Context, cluster string, m *provision.Master) (err error) {
 		answer.Context, err = a.loginThrough(ctx, cluster, m)
@@ -332,8 +332,7 @@ func (a *Commands) InstallPage(w io.Writer, answer InstallOutput) {
 		lines = append(lines, problemLines(nil, &f)...)
 	}
 	if c := answer.Context; c != nil {
-		lines = append(lines, fmt.Sprintf("Logged in to cluster %s at %s; the current context is %s.",
-			c.Cluster, c.Server, c.Name))
+		lines = append(lines, loginLine(c))
 	}
 	if answer.RecoveryKey != "" {
 		lines = append(lines, fmt.Sprintf("The recovery key was moved to %s. "+
@@ -348,6 +347,10 @@ func (a *Commands) InstallPage(w io.Writer, answer InstallOutput) {
 		lines = append(lines, "Next, run `piccolo deploy` to deploy a Compose file.")
 	}
 	paragraph(w, "", "", lines)
+}
+
+func loginLine(c *kit.ContextLine) string {
+	return fmt.Sprintf("Logged in to cluster %s at %s; the current context is %s.", c.Cluster, c.Server, c.Name)
 }
 
 func problemLines(warnings []string, f *provision.Failure) (lines []string) {

@@ -100,6 +100,14 @@ func (a *Session) ContextsPath() string {
 	return filepath.Join(dir, "piccolo", "config.yaml")
 }
 
+// ConfigDir returns the directory of ContextsPath, which also has the saved recovery keys and kits, or "".
+func (a *Session) ConfigDir() string {
+	if a.ContextsPath() == "" {
+		return ""
+	}
+	return filepath.Dir(a.ContextsPath())
+}
+
 // ReadContexts reads the user's saved contexts.
 func (a *Session) ReadContexts() (c Contexts, err error) {
 	path := a.ContextsPath()

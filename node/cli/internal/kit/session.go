@@ -1,13 +1,16 @@
 package kit
 
 import (
+	"errors"
 	"io"
 	"os"
+	"path/filepath"
 	"time"
 
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cli/internal/settings"
 	"piccolo.io/piccolo/node/cluster/config"
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/feature/storage"
 )
 
@@ -86,6 +89,15 @@ func (a *Session) NodeOptions() config.Options {
 	o.BuildTime = a.buildTime()
 	o.ReleaseKeys = a.Env.Build.Keys
 	return o
+}
+
+// NodeKeyFile returns the path at which `piccolo init` saves the recovery key, or "" if this machine is not a node.
+func (a *Session) NodeKeyFile() string {
+	dir := a.NodeOptions().WithDefaults().DataDir
+	if _, err := datadir.ReadMembership(dir); errors.Is(err, datadir.ErrNotMember) {
+		return ""
+	}
+	return filepath.Join(dir, datadir.RecoveryKeyFile)
 }
 
 // buildTime returns the build time of the binary, or the zero time if it is unknown.

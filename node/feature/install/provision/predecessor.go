@@ -40,7 +40,7 @@ func (p *Predecessor) checkSuccessor(f *facts, others []topology.Node) error {
 func (p *Predecessor) removeStep() string { return "remove the old node " + p.Node.Name }
 
 func (r *run) removePredecessor(ctx context.Context, b *target) error {
-	old := r.opts.Replaces
+	old := b.replaces
 	if old == nil {
 		return nil
 	}

@@ -63,7 +63,8 @@ func failureOf(err error) *Failure {
 	return &Failure{e.Kind, api.Words(e.Message), e.Hint}
 }
 
-func (r *Report) addFailure(err error) {
+// AddFailure adds an error that is not specific to one board, unless it is nil.
+func (r *Report) AddFailure(err error) {
 	if err != nil {
 		r.Failures = append(r.Failures, *failureOf(err))
 	}

@@ -66,6 +66,8 @@ type target struct {
 	node            *topology.Node
 	role            topology.Role
 	steps, warnings []string
+	// replaces is the node whose place the board takes, if any.
+	replaces *Predecessor
 	// waits is set if the board is prepared but has no master to join.
 	waits bool
 }
@@ -128,6 +130,7 @@ func newRun(o Options) (r *run, listed []*target, closeAll func(), err error) {
 			candidate: &candidate{Board: b},
 			shell:     &shell{connection: conn},
 			prepared:  make(chan struct{}),
+			replaces:  o.Replaces,
 		})
 	}
 	byMasterOrder := func(a, b *target) int { return masterOrder(a.Board, b.Board) }
@@ -191,11 +194,16 @@ func (r *run) inspect(ctx context.Context, boards []*target) {
 	}
 }
 
-// plan validates the boards and decides their work before anything is changed.
-func (r *run) plan(ctx context.Context) {
-	var all []*candidate
+func (r *run) candidates() (all []*candidate) {
 	for _, b := range r.boards {
 		all = append(all, b.candidate)
+	}
+	return all
+}
+
+// assessAll decides what must be installed on each board, and checks the tarballs for that.
+func (r *run) assessAll() {
+	for _, b := range r.boards {
 		if b.err == nil {
 			b.work, b.err = assess(b.Address, b.facts, r.opts.Release.Manifest)
 		}
@@ -207,6 +215,12 @@ func (r *run) plan(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// plan validates the boards and decides their work before anything is changed.
+func (r *run) plan(ctx context.Context) {
+	r.assessAll()
+	all := r.candidates()
 	if r.opts.Join != nil {
 		r.identity = membership{Cluster: r.opts.Name, ClusterID: r.opts.JoinID}
 	} else {
@@ -442,7 +456,7 @@ func (r *run) handOver(ctx context.Context, report *Report) {
 		}
 		path, err := r.moveRecoveryKey(ctx, b)
 		report.RecoveryKey = cmp.Or(path, report.RecoveryKey)
-		report.addFailure(during("fetch the recovery key from "+b.Address, err))
+		report.AddFailure(during("fetch the recovery key from "+b.Address, err))
 	}
-	report.addFailure(during("log this machine in", r.opts.Login(ctx, r.identity.Cluster, r.master)))
+	report.AddFailure(during("log this machine in", r.opts.Login(ctx, r.identity.Cluster, r.master)))
 }

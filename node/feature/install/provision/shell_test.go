@@ -58,20 +58,6 @@ func TestSocketPathsAreShort(t *testing.T) {
 	}
 }
 
-func TestSaveKeyReplacesNothing(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "new")
-	for _, c := range [][2]string{{"a", "k.key"}, {"b", "k-2.key"}, {"a", "k.key"}, {"c", "k-3.key"}, {"b", "k-2.key"}} {
-		path, err := saveKey(dir, "k", []byte(c[0]))
-		if err != nil {
-			t.Fatal(err)
-		}
-		text, _ := os.ReadFile(path)
-		if info, err := os.Stat(path); err != nil || filepath.Base(path) != c[1] || string(text) != c[0] || info.Mode().Perm() != 0o600 {
-			t.Errorf("%v: %s has %q, %v", c, path, text, err)
-		}
-	}
-}
-
 func TestProgressWaitsForAQuestion(t *testing.T) {
 	var screen []string
 	term := &terminal{print: func(_, text string) { screen = append(screen, text) }}

@@ -231,15 +231,26 @@ func (r *run) relogin(ctx context.Context, b *target) error {
 	return err
 }
 
-// enrol runs init or join. It writes the origin first, so that every enrolled board has one.
+// enrol runs init or join.
 func (r *run) enrol(ctx context.Context, b *target, token string, args ...string) error {
+	command := piccolo(args...)
+	command.stdin = strings.NewReader(token)
+	return r.enrolWith(ctx, b, command)
+}
+
+// enrolWith runs a script that makes the board a node, and appends the board's flags to its arguments. It writes the
+// origin first, so that every enrolled board has one.
+func (r *run) enrolWith(ctx context.Context, b *target, s script) error {
+	const writeOrigin = `echo "$1" >/usr/local/share/piccolo/ORIGIN && sync /usr/local/share/piccolo/ORIGIN && shift && `
 	var answer struct {
 		NodeID   string   `json:"node_id"`
 		Warnings []string `json:"warnings"`
 	}
 	err := b.shell.ask(ctx, script{
-		text: `echo "$1" >/usr/local/share/piccolo/ORIGIN && sync /usr/local/share/piccolo/ORIGIN && shift && piccolo -o json "$@"`,
-		args: slices.Concat([]string{r.origin}, args, b.flags()), stdin: strings.NewReader(token), timeout: joinTimeout,
+		text:    writeOrigin + s.text,
+		args:    slices.Concat([]string{r.origin}, s.args, b.flags()),
+		stdin:   s.stdin,
+		timeout: joinTimeout,
 		onLine: func(line string) {
 			if strings.HasPrefix(line, "Waiting") { // for approval or for a busy master
 				r.terminal.progress(b.Address, line)

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
 )
 
 // Verified is the result of verifying a backup.
@@ -23,6 +24,8 @@ type Verified struct {
 	Opened bool
 	// Records is the number of store records in the backup, or 0 if it was not decrypted.
 	Records int
+	// Nodes lists the cluster's nodes at the time of the backup, if it was decrypted.
+	Nodes []topology.Node
 }
 
 // VerifyBackup reads and verifies a whole backup. With a key it decrypts everything, including the store's records, and
@@ -95,7 +98,8 @@ func (v *Verified) inside(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	info, err := store.VerifySnapshot(ctx, filepath.Join(dir, clusterbackup.SnapshotName), sealer)
+	snapshot := filepath.Join(dir, clusterbackup.SnapshotName)
+	info, err := store.VerifySnapshot(ctx, snapshot, sealer)
 	switch {
 	case err != nil:
 		return err
@@ -107,5 +111,6 @@ func (v *Verified) inside(ctx context.Context, dir string) error {
 	}
 	v.Opened = true
 	v.Records = info.Records
-	return nil
+	v.Nodes, err = store.ReadSnapshot[topology.Node](ctx, snapshot, sealer, "nodes", "node")
+	return err
 }

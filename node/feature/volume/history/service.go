@@ -330,7 +330,7 @@ func (h VolumeHistory) timeNotFound(at time.Time) error {
 		}
 	}
 	return h.notFound(show(at) + " is " + text).
-		WithHint("choose another time, or restore a backup with `piccolo volume restore VOLUME --key FILE`")
+		WithHint("choose another time, or restore a backup with `piccolo volume restore VOLUME --from TARGET`")
 }
 
 // inSeconds returns the ranges rounded inward to seconds, so that the printed times can be restored.

@@ -178,11 +178,16 @@ func OpenCluster(
 	c target.Config,
 	key clusterbackup.Key,
 	at time.Time,
-) (_ io.ReadCloser, err error) {
+) (io.ReadCloser, error) {
 	t, err := target.Open(ctx, c)
 	if err != nil {
 		return nil, Explain(err, "cannot open the backup target")
 	}
+	return OpenClusterOn(ctx, t, key, at)
+}
+
+// OpenClusterOn is like OpenCluster for an open target. The target is closed with the backup, or if there is an error.
+func OpenClusterOn(ctx context.Context, t target.Target, key clusterbackup.Key, at time.Time) (io.ReadCloser, error) {
 	st := &Store{target: t, root: rootOf(key.Fingerprint)}
 	var a Archive
 	var r io.ReadCloser

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"slices"
@@ -30,6 +29,7 @@ func Commands() []op.Command {
 		Usage: "add an S3 bucket, an SFTP server or a directory as a backup target",
 		Help: "The bucket or directory must exist, and is tested first. Every target receives the cluster's backup. " +
 			"A volume is backed up once its Compose file says `x-piccolo: {backup: NAME}`. " +
+			"The command writes a recovery kit, with which `piccolo restore` brings everything back on new boards. " +
 			"For SFTP, the credentials file contains a private key or a password. " +
 			"For S3, it has the lines aws_access_key_id=… and aws_secret_access_key=…, " +
 			"or is the CSV or JSON file from AWS. AWS_PROFILE selects one of several profiles.",
@@ -214,53 +214,4 @@ func (a Access) Config(url string, stdin io.Reader) (target.Config, error) {
 		}
 	}
 	return c, c.Validate()
-}
-
-type addFlags struct {
-	Name string `arg:""`
-	URL  string `arg:""`
-	Access
-	Node    string `help:"{NODE} that has the directory"`
-	Replace bool   `help:"change an existing target"`
-}
-
-func runAdd(ctx context.Context, c op.Doer, f addFlags) (op.Output, error) {
-	config, err := f.Config(f.URL, op.TerminalOf(ctx).In)
-	if err != nil {
-		return op.Output{}, err
-	}
-	t, err := AddTarget.Call(ctx, c, TargetRequest{
-		Name:    f.Name,
-		Config:  config,
-		Node:    f.Node,
-		HostKey: f.HostKey,
-		Replace: f.Replace,
-	})
-	page := []string{
-		fmt.Sprintf("Backup target %s added. To back up a volume, give it `x-piccolo: {backup: %[1]s}`.", t.Name),
-	}
-	if t.HostKey != "" {
-		page = append(page, "Only this host key will be accepted from the server: "+t.HostKey)
-	}
-	if t.Warning != "" {
-		page = append(page, "Warning: "+t.Warning+".")
-	}
-	return op.Output{Value: t, Page: page}, err
-}
-
-// ParseTime parses the value of --at. A time without a zone is local, one without a date is today's, and a date alone
-// means the end of that day. The empty text is the zero time.
-func ParseTime(text string, now time.Time) (time.Time, error) {
-	if t, err := time.Parse(time.RFC3339, text); err == nil || text == "" {
-		return t, nil
-	}
-	today := now.Format("2006-01-02 ")
-	for _, full := range []string{text, text + ":00", text + " 23:59:59", today + text, today + text + ":00"} {
-		full = strings.Replace(full, "T", " ", 1)
-		if t, err := time.ParseInLocation(time.DateTime, full, now.Location()); err == nil {
-			return t, nil
-		}
-	}
-	return time.Time{}, api.Invalidf("invalid time %.40q: "+
-		"must be like 14:03:20, 2026-05-17, \"2026-05-17 14:03\" or 2026-05-17T14:03:20Z", text)
 }

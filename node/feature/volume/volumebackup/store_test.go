@@ -206,7 +206,10 @@ func TestParseTimeAcceptsLocalDatesAndTimes(t *testing.T) {
 	for text, want := range map[string]string{
 		"14:03:20": "2026-05-17T12:03:20Z", "14:03": "2026-05-17T12:03:00Z", "2026-05-01": "2026-05-01T21:59:59Z",
 		"2026-05-01 03:00": "2026-05-01T01:00:00Z", "2026-05-01T03:00:01": "2026-05-01T01:00:01Z", "2026-05-01T03:00:00Z": "2026-05-01T03:00:00Z",
-		"yesterday": "", "25:00": "",
+		"yesterday": "2026-05-16T21:59:59Z", "Yesterday 14:03": "2026-05-16T12:03:00Z",
+		"2h ago": "2026-05-17T16:00:00Z", "1h30m ago": "2026-05-17T16:30:00Z", "10 minutes ago": "2026-05-17T17:50:00Z",
+		"3d ago": "2026-05-14T18:00:00Z", "1 week ago": "2026-05-10T18:00:00Z",
+		"25:00": "", "2h": "", "-2h ago": "", "2 months ago": "", "ago": "", "tomorrow": "", " ": "",
 	} {
 		if got, err := ParseTime(text, now); (err != nil) != (want == "") || err == nil && formatTime(got) != want {
 			t.Errorf("%s: got %s, %v, want %s", text, formatTime(got), err, want)

@@ -25,6 +25,7 @@ const (
 	readme = "Backups of a Piccolo cluster. Restoring them requires the cluster's recovery key.\n\n" +
 		"Do not delete this file: backups stop while it is missing. Do not delete anything below packs/ either:\n" +
 		"all backups of a volume share those files.\n\n" +
+		"Everything:   piccolo restore RECOVERY-KIT BOARD...\n" +
 		"The cluster:  piccolo backup restore FILE --key recovery.key\n" +
 		"A volume, without Piccolo: run the following with bash as root, in an empty directory. Use absolute paths.\n\n" +
 		"key=/.../recovery.key\n" +
