@@ -156,7 +156,7 @@ func TestGivingUpDataKeepsTheRestoredVolumes(t *testing.T) {
 		"web .*restore empty/shared --key.*restore empty/uploads --key",
 		"side .*restore empty/shared --key.*restore empty/uploads --key")
 	c.restorePart("empty/uploads")
-	c.shows(c.master, "app show empty", "web .*empty/big was on a removed node: .*restore empty/shared --key FILE`, or give up")
+	c.shows(c.master, "app show empty", "web .*empty/big was on removed node board3: .*restore empty/shared --key FILE`, or give up")
 	c.promptly(ok("empty/shared +board2", "nocopy/uploads"), "volume restore --all --node board2 --key "+dataDir+"/recovery.key --yes")
 
 	t.Log("an empty start joins the restored volumes, and a deploy delivers the large directory")
@@ -191,7 +191,7 @@ func TestRemovedBoardBringsItsDataBack(t *testing.T) {
 	c.lost.Exec(strings.Fields(c.master.Exec("piccolo", "token", "create"))[:5]...)
 	c.states(ready, isReady, c.lost)
 
-	c.shows(c.master, "app show shop", "if that board has joined again, .* `piccolo volume move shop/big NODE --no-copy`")
+	c.shows(c.master, "app show shop", "use the files on board3 with `piccolo volume move shop/big board3 --no-copy`")
 	c.piccolo(c.master, fails(4, "`piccolo volume move shop/uploads board3`; to use what board3 has instead, add --no-copy"),
 		"volume move shop/big board3 --no-copy --yes")
 	c.promptly(ok(), "volume move shop/uploads board3 --no-copy --yes")
