@@ -52,7 +52,10 @@ func checkNewest(p inventory.Piece, chosen inventory.Version) error {
 	for _, v := range newer {
 		names = append(names, v.Describe())
 	}
-	others := strings.Join(names, " and ")
+	others := names[0]
+	if last := len(names) - 1; last > 0 {
+		others = strings.Join(names[:last], ", ") + " and " + names[last]
+	}
 	command := p.Command(newer[0])
 	if newer[0].Source == inventory.Live && len(p.Current()) == 1 {
 		command = "piccolo volume move " + p.Ref() + " NODE"

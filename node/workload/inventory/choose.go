@@ -96,12 +96,14 @@ func (v Version) mayBeOnlyOne() bool { return v.Unsaved || v.Source == Live || v
 func bestFirst(versions []Version) []Version {
 	rank := func(v Version) int {
 		switch {
-		case v.mayBeOnlyOne():
+		case v.returned:
 			return 0
-		case v.Source == Backup:
+		case v.mayBeOnlyOne():
 			return 1
+		case v.Source == Backup:
+			return 2
 		}
-		return 2
+		return 3
 	}
 	undated := slices.ContainsFunc(versions, func(v Version) bool { return v.Written.IsZero() })
 	lean.SortStableFunc(versions, func(x, y Version) int {

@@ -162,6 +162,7 @@ func (c *Cluster) locatedVersions(p Piece, l Location) []Version {
 			old := node.version(Old)
 			old.users = h.users
 			old.Unsaved = !p.Disposable && !slices.Contains(l.Saved, node.ID)
+			old.returned = live.Removed && old.Unsaved && (!recorded || node.Name == live.Place)
 			versions = append(versions, old)
 		}
 	}

@@ -175,12 +175,13 @@ func TestOnlyANewerVersionNeedsConsent(t *testing.T) {
 
 func TestWaitingServiceNamesItsChoicesBestFirst(t *testing.T) {
 	app, w := shop(named), newWorld()
-	w.store("a", "c")
+	w.store("a", "b", "c")
 	w.remove()
-	w.location = &Location{Node: "x", Old: []string{"a"}, Saved: []string{"a"}}
+	w.location = &Location{Node: "x", Old: []string{"a", "b"}, Saved: []string{"a"}}
 	p := w.Piece(&app, app.Data()[0])
 	want := "its volume shop/data was on removed node x: " +
 		"use the files on c with `piccolo volume move shop/data c --no-copy`, " +
+		"use the files on b with `piccolo volume move shop/data b --no-copy`, " +
 		"restore a backup, " +
 		"use the old copy on a with `piccolo volume move shop/data a --no-copy`, " +
 		"or give up all the app's data from that node with `piccolo app start shop --empty`"

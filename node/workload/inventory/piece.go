@@ -39,6 +39,8 @@ type Version struct {
 	Blank bool `json:"-"`
 	// users lists the planned instances that mount the version.
 	users []*workload.Instance
+	// returned means that the node is probably the removed one that had the live version.
+	returned bool
 	// unconfirmed means that the node is only about to create the files.
 	unconfirmed bool
 }

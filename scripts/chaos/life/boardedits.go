@@ -94,6 +94,11 @@ func (u *user) gatherData() (board string, onBoard []*journal) {
 		if j.file.Backup {
 			j.backUp()
 		}
+		if j.kind == anonymousData && j.file.Image != "data" && j.file.Image != "parent" {
+			f := j.edited()
+			f.Image = "data" // after an empty start, the others would write to the container's own layer
+			j.deploy(f)
+		}
 		if j.board() != board && !j.oneIn(4) {
 			j.moveTo(board)
 		}
