@@ -272,6 +272,22 @@ func (w *Runner) keepsVolumes(u *unit) bool {
 	return u.refused > 0 || len(a.of(slotOf(u.instance()))) > 0 || slices.ContainsFunc(u.ctr.Volumes, recorded)
 }
 
+// recordUnusedOf lists the new anonymous volumes of a container that has never run as old copies. They outlive it together
+// with the slot's other volumes, and the Keeper deletes only what is listed.
+func (w *Runner) recordUnusedOf(u *unit) {
+	if u.was == nil || u.refused > 0 || !neverRan(u.ctr) {
+		return
+	}
+	w.recordAnonymous(func(a Anonymous) Anonymous {
+		for target, name := range anonymousOf(u.ctr, *u.was) {
+			if a.Index(name) < 0 {
+				a = append(a, AnonymousVolume{Name: name, Slot: slotOf(*u.was), Target: target, Left: w.opts.Now()})
+			}
+		}
+		return a
+	})
+}
+
 // anonymousInUse returns a reason if another planned instance of the unit's slot has the anonymous volumes. Two
 // containers must not write to them at once. That also holds before the slot has recorded any: if each container got
 // its own, the next update could inherit those of the one that was discarded.

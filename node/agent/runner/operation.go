@@ -286,6 +286,9 @@ func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
 func (w *Runner) remove(u *unit) {
 	id := u.ctr.ID
 	keep := w.keepsVolumes(u)
+	if keep {
+		w.recordUnusedOf(u)
+	}
 	w.operation(u, opRemove, w.stops, operationTimeout, func(ctx context.Context) func() {
 		_ = w.saveAnonymous() // a failure must not keep a full disk from being cleared
 		err := w.opts.Podman.Remove(ctx, id, true, !keep)
