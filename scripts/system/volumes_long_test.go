@@ -57,7 +57,7 @@ func TestMovingPostgreSQL(t *testing.T) {
 
 	t.Log("the user interrupts the move")
 	moving := s.stalledMove(first)
-	s.piccolo(first, fails(4, "another operation"), "volume move shop/db")
+	s.piccolo(first, fails(4, "another operation"), "volume move shop/db "+s.other.Name)
 	first.Exec("sh", "-c", "kill -INT $(cat /run/move.pid)")
 	<-moving
 	s.signalTransfer("CONT")
@@ -84,13 +84,14 @@ func TestMovingPostgreSQL(t *testing.T) {
 	s.states(ready, isReady, s.Boards()...)
 	s.answers()
 
-	t.Log("the master that runs the move dies")
+	t.Log("the move outlasts the master that runs it")
 	moving = s.stalledMove(first)
 	first.Kill("piccolo")
-	if err := <-moving; err == nil || !strings.Contains(err.Error(), "lost the connection") {
+	if err := <-moving; err != nil {
 		t.Errorf("got %v", err)
 	}
 	s.signalTransfer("CONT")
+	s.on, s.other = s.other, s.on
 	s.answers()
 
 	t.Log("maintenance moves the volume")

@@ -198,8 +198,8 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 	}
 
 	m := &move{server: s, volumes: s.colocated(v)}
-	if err := m.chooseNodes(p, r); err != nil {
-		return Moved{}, err
+	if err := m.chooseNodes(p, r); err != nil { // a node has failed since the request was checked
+		return Moved{}, m.stays(err)
 	}
 	out := Moved{From: m.from.Name, To: m.to.Name, Unpinned: m.pinnedElsewhere()}
 	for _, v := range m.volumes {
@@ -536,11 +536,20 @@ func (m *move) run(ctx context.Context, out *Moved) error {
 	}
 	if err != nil {
 		m.undo(ctx)
-		e := *api.Classify(err)
-		e.Message = fmt.Sprintf("cannot move to %s, so the services stay on %s: %s", m.to.Name, m.from.Name, e.Message)
-		return &e
+		return m.stays(err)
 	}
 	return hold.SetCopied(m.to.ID, append(m.data(), m.anonymousData(m.volumes, m.from.ID)...)...)
+}
+
+// stays adds to the error of a move where the services are.
+func (m *move) stays(err error) error {
+	if m.from.Name == "" {
+		return err
+	}
+	e := *api.Classify(err)
+	e.Message = fmt.Sprintf("cannot move to %s, so the services stay on %s: %s",
+		cmp.Or(m.to.Name, "another node"), m.from.Name, e.Message)
+	return &e
 }
 
 // checkDestination fails if a drain of the destination has begun during the move. The services could not start there.

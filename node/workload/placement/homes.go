@@ -54,6 +54,7 @@ func (p *planner) dataStateOf(
 	data.node = anonymous.Node
 	data.wait = anonymous.Wait
 	data.standby = slices.Clip(anonymous.Standby)
+	split := false
 	for _, m := range spec.Mounts {
 		key := m.DataKey(s.app.Record.Name, volumes)
 		h := p.Homes[key]
@@ -71,10 +72,7 @@ func (p *planner) dataStateOf(
 		}
 		if h.Node != "" && s.def.Mode != workload.ModeGlobal {
 			data.node = cmp.Or(data.node, h.Node)
-			if data.node != h.Node {
-				data.wait = cmp.Or(data.wait,
-					"its volumes are on different nodes: move them to one with `piccolo volume move`")
-			}
+			split = split || data.node != h.Node
 		}
 		if h.Dir != "" || h.Generation != 0 {
 			if data.mounts == nil {
@@ -82,6 +80,9 @@ func (p *planner) dataStateOf(
 			}
 			data.mounts[m.Source] = workload.MountHome{Dir: h.Dir, Generation: h.Generation}
 		}
+	}
+	if split { // any other reason comes first, because a move cannot fetch data from a removed node
+		data.wait = cmp.Or(data.wait, "its volumes are on different nodes: move them to one with `piccolo volume move`")
 	}
 	return data
 }
