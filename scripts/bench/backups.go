@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/scripts/lab"
+	"piccolo.io/piccolo/scripts/lab/postgres"
 )
 
 const (
@@ -60,7 +61,7 @@ func measureBackups(ctx context.Context, s *session, c *cluster) error {
 	}
 	defer os.RemoveAll(dir)
 	b := backups{volumes: volumes{c}, dir: dir, random: rand.NewChaCha8([32]byte{})}
-	if err := b.prepare(ctx); err != nil {
+	if err := errors.Join(postgres.LoadImage(ctx, c.lab, c.lab.Hosts), b.prepare(ctx)); err != nil {
 		return err
 	}
 	b.idle = b.master().memoryOf("piccolo")
