@@ -63,7 +63,7 @@ func TestEveryRouteEnforcesEveryRole(t *testing.T) {
 		"oa": "PUT /apps/{app}, DELETE /apps/{app}, POST /apps/{app}/rollback, POST /apps/{app}/scale, POST /apps/{app}/pull, POST /apps/{app}/restart, POST /apps/{app}/stop, POST /apps/{app}/start, " +
 			"POST /apps/{app}/shown-notes, GET /apps/{app}/unavailable-images, " +
 			"POST /apps/{app}/rules/{service}/{name}/run, PUT /apps/{app}/signals/{name}, GET /apps/{app}/previous-logs, " +
-			"GET /apps/{app}/config, GET /apps/{app}/compose, GET /apps/{app}/project, GET /apps/{app}/project/diff, POST /apps/{app}/rollback-with-data, POST /restores, POST /volumes/{volume}/snapshots/{name}, DELETE /volumes/{volume}/snapshots/{name}, " +
+			"GET /apps/{app}/config, GET /apps/{app}/compose, GET /apps/{app}/project, GET /apps/{app}/project/diff, POST /apps/{app}/rollback-with-data, POST /restores, POST /volumes/{volume}/files/restore, POST /volumes/{volume}/snapshots/{name}, DELETE /volumes/{volume}/snapshots/{name}, " +
 			"POST /apps/{app}/paths/{name}/comparison, POST /volumes/{volume}/move, PUT /secrets/{name}, DELETE /secrets/{name}, PUT /configs/{name}, DELETE /configs/{name}, GET /logs, DELETE /alerts/{id}, POST /alerts/{id}/ack, POST /silences",
 		"": "POST /admins, DELETE /admins/{id}, POST /upgrade/keys, DELETE /upgrade/keys/{id}, POST /nodes/{id}/storage/missing, POST /self/leave, POST /self/rules/run, GET /self/recovery, POST /self/recovery",
 	} {
@@ -78,6 +78,7 @@ func TestEveryRouteEnforcesEveryRole(t *testing.T) {
 		"POST /console/session", "DELETE /console/session", "GET /nodes/{id}/containers/{container}/terminal",
 	}
 	bodies := map[string]string{"PUT /apps/{app}": `{"name":"x"}`, "POST /restores": `{"volume":"x/x"}`, "POST /reboots": `{"nodes":["x"]}`, "PUT /cluster-apps/{app}": `{"app":{"name":"x"}}`}
+	bodies["POST /volumes/{volume}/files/restore"] = `{"path":"x"}`
 	bodies["POST /apps/{app}/paths/{name}/conversion"] = `{"from":"/x"}`
 	queries := map[string]string{
 		"GET /logs": "?app=x", "POST /apps/{app}/services/{service}/connect": "?port=1",

@@ -71,7 +71,7 @@ func Commands() []op.Command {
 			"piccolo volume import shop/pgdata - < db.tar",
 		},
 		Action: op.Custom(runImport),
-	}, restoreCommand(), drillCommand(), {
+	}, filesCommand(), restoreCommand(), drillCommand(), {
 		Path: "volume rm", Args: "VOLUME", Usage: "delete the files of a volume",
 		Help:     "The current files of a volume can be deleted only if no service mounts it.",
 		Examples: []string{"piccolo volume rm shop/pgdata --old", "piccolo volume rm shop/pgdata"},

@@ -40,6 +40,7 @@ type crash func(ctx context.Context, attempt func(context.Context)) error
 func (c *cluster) defineCrashingKinds() {
 	for _, k := range []operation.Kind{
 		{Name: kindRestore, Needs: Restore.Needs, Joinable: true, Work: operation.WorkOf(c.server.attemptRestore)},
+		{Name: kindRestorePath, Needs: RestorePath.Needs, Work: operation.WorkOf(c.server.attemptPathRestore)},
 		{Name: kindMove, Needs: Move.Needs, Joinable: true, Work: operation.WorkOf(c.server.attemptMove)},
 	} {
 		work := k.Work

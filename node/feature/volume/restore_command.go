@@ -29,6 +29,7 @@ func restoreCommand() op.Command {
 			"piccolo volume restore shop/pgdata",
 			"piccolo volume restore shop/pgdata --from nas --at yesterday --as old",
 			"piccolo volume restore shop/pgdata --at 14:03:20",
+			"piccolo volume restore photos/library --path 2026/beach.jpg",
 			"piccolo volume restore --all --key recovery.key",
 		},
 		Action: op.Custom(runRestore),
@@ -44,6 +45,7 @@ type restoreFlags struct {
 	Snapshot string `help:"restore snapshot {NAME} of a protected volume"`
 	Deleted  bool   `help:"restore a volume as it was before it was deleted and created again"`
 	As       string `help:"restore into the new volume APP/{NAME}, and leave the original alone"`
+	Path     string `help:"restore only the file or directory at {PATH} in the volume, and stop nothing"`
 	Node     string `help:"{NODE} for data whose node is gone"`
 	Yes      bool   `help:"do not ask for confirmation"`
 
@@ -70,6 +72,9 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 		if r.Key, err = volumebackup.KeyFor(ctx, c, f.Key); err != nil {
 			return out, err
 		}
+	}
+	if f.Path != "" {
+		return runPathRestore(ctx, c, r, f.Path)
 	}
 	if err = Restore.Check(r); err == nil && !r.All && r.As == "" {
 		question := "Stop the services of " + namesOnSameDisk(ctx, c, r.Volume) +

@@ -26,6 +26,8 @@ const (
 	kindRestore = "restore"
 	kindMove    = "move"
 	kindImport  = "import"
+
+	kindRestorePath = "restore-path"
 )
 
 type server struct {
@@ -71,6 +73,9 @@ func serve(h *feature.Host) *server {
 	h.DescribeData = s.describeData
 	h.ExpectedDisks = s.disks.Expected
 	op.Handle(h.Router, Restore, s.restore)
+	op.Handle(h.Router, ListFiles, s.listFiles)
+	op.HandleAction(h.Router, DownloadFile, s.downloadFile)
+	op.Handle(h.Router, RestorePath, s.restorePath)
 	op.Handle(h.Router, Drill, s.drill)
 	s.history = history.New(h, s.places, s.disks, s.backups)
 	op.Handle(h.Router, MakeSnapshot, s.makeSnapshot)
@@ -81,6 +86,9 @@ func serve(h *feature.Host) *server {
 	})
 	s.operations.Define(operation.Kind{
 		Name: kindMove, Needs: Move.Needs, Joinable: true, Work: operation.WorkOf(s.attemptMove),
+	})
+	s.operations.Define(operation.Kind{
+		Name: kindRestorePath, Needs: RestorePath.Needs, Joinable: true, Work: operation.WorkOf(s.attemptPathRestore),
 	})
 	s.operations.Define(operation.Kind{Name: kindImport, Needs: Import.Needs, Work: operation.WorkOf(s.attemptImport)})
 	return s

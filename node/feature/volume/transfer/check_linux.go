@@ -13,21 +13,9 @@ import (
 // Check reads an exported archive, which may be compressed, to its end. It fails if the archive is damaged or exceeds
 // the limits of Stage, and otherwise returns the number and the size of the regular files that it leaves.
 func Check(in io.Reader) (files int, size int64, err error) {
-	plain, err := decompress(in)
-	if err != nil {
-		return 0, 0, err
-	}
-	defer plain.Close()
-	for archive := tarstream.NewReader(plain); ; {
-		h, err := archive.Next()
-		if errors.Is(err, io.EOF) {
-			_, err = io.Copy(io.Discard, plain) // verifies the checksum of a compressed archive
-			return files, size, err
-		} else if err != nil {
-			return 0, 0, err
-		}
+	err = Entries(in, func(h *tar.Header, _ io.Reader) error {
 		if err := CheckEntry(h); err != nil {
-			return 0, 0, fmt.Errorf("%.200q: %w", h.Name, err)
+			return fmt.Errorf("%.200q: %w", h.Name, err)
 		}
 		revises := tarstream.RevisionOf(h)
 		if revises.Replaces != capture.NoContent {
@@ -37,6 +25,36 @@ func Check(in io.Reader) (files int, size int64, err error) {
 		if h.Typeflag == tar.TypeReg && !revises.Deleted {
 			files++
 			size += h.Size
+		}
+		return nil
+	})
+	if err != nil {
+		return 0, 0, err
+	}
+	return files, size, nil
+}
+
+// Entries calls visit for each file of an archive, which may be compressed, and reads it to its end.
+func Entries(in io.Reader, visit func(h *tar.Header, content io.Reader) error) error {
+	plain, err := decompress(in)
+	if err != nil {
+		return err
+	}
+	defer plain.Close()
+	archive := tarstream.NewReader(plain)
+	for {
+		h, err := archive.Next()
+		if errors.Is(err, io.EOF) {
+			_, err = io.Copy(io.Discard, plain) // verifies the checksum of a compressed archive
+			return err
+		} else if err != nil {
+			return err
+		}
+		if h.Typeflag == tar.TypeXGlobalHeader || h.Typeflag == tarstream.TypeLabel {
+			continue
+		}
+		if err := visit(h, archive); err != nil {
+			return err
 		}
 	}
 }

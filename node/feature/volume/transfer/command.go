@@ -29,6 +29,9 @@ const (
 	doMark      = "mark"
 	doCapture   = "capture"
 	doThaw      = "thaw"
+
+	doStagePatch = "stage-patch"
+	doApplyPatch = "apply-patch"
 )
 
 // job is a request to a node, and the argument of the privileged command, for which Place.Path is always set.
@@ -40,6 +43,8 @@ type job struct {
 	Options Options `json:"options,omitzero"`
 	// Delivery is set for the jobs on project files.
 	Delivery Delivery `json:"delivery,omitzero"`
+	// Patch is set for the jobs on a patch.
+	Patch Patch `json:"patch,omitzero"`
 	// Capture replaces Place in the jobs of a capture.
 	Capture captureJob `json:"capture,omitzero"`
 

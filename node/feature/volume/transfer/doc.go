@@ -3,5 +3,6 @@
 // The daemon cannot write files for other users, so it starts a short privileged command for each job: see Main. An
 // export runs GNU tar, and is for files that do not change. [Capture] archives those of running services. An import is
 // untrusted input, and is therefore parsed only once, in Go, and confined to a staging directory beside its
-// destination. A separate job then swaps the two, and keeps the previous contents.
+// destination. A separate job then swaps the two, and keeps the previous contents. A [Patch] does the same for one
+// path of a place that containers are using.
 package transfer

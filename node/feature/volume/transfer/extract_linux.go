@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -29,8 +30,8 @@ const (
 	// maxWindow limits the memory that a zstd stream may demand, and maxFile the size of a file including its holes.
 	maxWindow = 64 << 20
 	maxFile   = 4 << 40
-	// maxDepth limits the nesting of directories, and maxName the length of a path.
-	maxDepth, maxName = 256, 4096
+	// maxDepth limits the nesting of directories.
+	maxDepth = 256
 	// maxAttributes limits the extended attributes and ACLs of a directory, which stay in memory while it is open.
 	maxAttributes = 64 << 10
 	// block is the size of the smallest hole. checkEvery is the number of bytes between checks of the free space.
@@ -50,6 +51,7 @@ func extract(ctx context.Context, dir string, in io.Reader, o Options) (record [
 		ctx:         ctx,
 		root:        root,
 		strip:       o.Strip,
+		only:        cmp.Or(o.Only, "."),
 		skipDevices: o.SkipDevices,
 		noReserve:   o.NoReserve,
 		buffer:      make([]byte, 64*block),
@@ -72,6 +74,7 @@ type extractor struct {
 	ctx         context.Context
 	root        *os.Root
 	strip       int
+	only        string
 	skipDevices bool
 	buffer      []byte
 	// open holds the directories around the current entry. Their attributes are set after their contents are written.
@@ -180,6 +183,9 @@ func (x *extractor) extractEntry(h *tar.Header, content io.Reader) (written bool
 		return false, nil
 	}
 
+	if !Below(h.Name, x.only) && !Below(x.only, h.Name) {
+		return false, nil
+	}
 	if tarstream.RevisionOf(h).Deleted {
 		return false, errors.Join(x.finishDirs(h.Name), x.root.RemoveAll(h.Name))
 	}
@@ -222,6 +228,9 @@ func (x *extractor) extractEntry(h *tar.Header, content io.Reader) (written bool
 		target, err := x.localPath(h.Linkname)
 		if err != nil {
 			return false, err
+		}
+		if !Below(target, x.only) {
+			return false, fmt.Errorf("it is a hard link to %.200q, which is not extracted", target)
 		}
 		err = x.root.Link(target, h.Name)
 		if x.skipDevices && errors.Is(err, fs.ErrNotExist) { // another name of a device node

@@ -70,13 +70,14 @@ func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string,
 		}
 	}
 	opened, pinned, err := pinDir(dir)
-	if errors.Is(err, fs.ErrNotExist) && j.Do != doCommit {
+	needsFiles := j.Do == doCommit || j.Do == doStagePatch || j.Do == doApplyPatch
+	if errors.Is(err, fs.ErrNotExist) && !needsFiles {
 		return "", nil // nothing to remove
 	} else if err != nil {
 		return "", err
 	}
 	defer opened.Close()
-	kept, err = j.change(ctx, filepath.Join(pinned, filepath.Base(path)), in)
+	kept, err = j.change(ctx, filepath.Join(pinned, filepath.Base(path)), in, out)
 	return strings.Replace(kept, pinned, dir, 1), unpin(err, pinned, dir)
 }
 
@@ -107,7 +108,7 @@ func unpin(err error, pinned, dir string) error {
 }
 
 // change runs a job that replaces or removes path.
-func (j job) change(ctx context.Context, path string, in io.Reader) (kept string, err error) {
+func (j job) change(ctx context.Context, path string, in io.Reader, out io.Writer) (kept string, err error) {
 	staging := path + newSuffix + j.ID
 	if j.Do == doDiscard {
 		return "", removeAll(path, []string{staging, staging + stagedRecordSuffix})
@@ -126,6 +127,13 @@ func (j job) change(ctx context.Context, path string, in io.Reader) (kept string
 			return "", err
 		}
 		return "", stage(ctx, path, staging, in, j.Options)
+	case doStagePatch:
+		if err := removeAll(path, leftovers); err != nil {
+			return "", err
+		}
+		return "", j.stagePatch(ctx, path, staging, in, out)
+	case doApplyPatch:
+		return j.Patch.applyPatch(path, staging)
 	case doCommit:
 		if j.Options.Record {
 			return j.commitRestored(ctx, path, staging)
@@ -208,10 +216,14 @@ func (j job) export(ctx context.Context, path string, resolved bool, out io.Writ
 		return api.NotFoundf("cannot read the volume: %w", err)
 	}
 	dir := path
-	name := "."
+	names := []string{"."}
 	if !info.IsDir() {
 		dir = filepath.Dir(path)
-		name = "./" + filepath.Base(path)
+		names = []string{"./" + filepath.Base(path)}
+	} else if only := j.Options.Only; only != "" && only != "." {
+		if names, err = exportedNames(dir, only); err != nil {
+			return err
+		}
 	}
 	if resolved {
 		opened, pinned, err := pinDir(dir)
@@ -233,7 +245,8 @@ func (j job) export(ctx context.Context, path string, resolved bool, out io.Writ
 		"--create", "--file=-", "--format=posix", "--blocking-factor=20", "--numeric-owner",
 		"--sparse", "--xattrs", "--xattrs-include=*",
 		"--xattrs-exclude=security.selinux", "--xattrs-exclude="+createdAttribute,
-		"--pax-option=delete=atime,delete=ctime", "--warning=none", "--no-unquote", name)
+		"--pax-option=delete=atime,delete=ctime", "--warning=none", "--no-unquote")
+	tar.Args = append(tar.Args, names...)
 	complaints := &head{}
 	tar.Dir = dir
 	tar.Env = []string{"LC_ALL=C"}

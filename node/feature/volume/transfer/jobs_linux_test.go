@@ -320,7 +320,7 @@ func TestRemovalsAreSynced(t *testing.T) {
 	must(t, os.Mkdir(path, 0o700), os.Mkdir(keptName(path), 0o700))
 	for _, j := range []job{{Do: doRemoveOld}, {Do: doRemove}} {
 		runtest.WantSync(t, fmt.Sprint("the job ", j.Do), func() error {
-			_, err := j.change(t.Context(), path, nil)
+			_, err := j.change(t.Context(), path, nil, nil)
 			return err
 		})
 	}

@@ -24,6 +24,9 @@ func setCreated(string, int64) {}
 // Check is supported only on Linux.
 func Check(io.Reader) (files int, size int64, err error) { return 0, 0, errors.ErrUnsupported }
 
+// Entries is supported only on Linux.
+func Entries(io.Reader, func(*tar.Header, io.Reader) error) error { return errors.ErrUnsupported }
+
 // CheckEntry is supported only on Linux.
 func CheckEntry(*tar.Header) error { return errors.ErrUnsupported }
 

@@ -48,7 +48,7 @@ func ServeNode(n *feature.Node) {
 			case <-ctx.Done():
 				return ctx.Err()
 			}
-		case doExport, doCapture, doStage, doPrepare:
+		case doExport, doCapture, doStage, doStagePatch, doPrepare:
 			select {
 			case transfers <- struct{}{}:
 				defer func() { <-transfers }()
@@ -63,7 +63,7 @@ func ServeNode(n *feature.Node) {
 			return err
 		case doCapture:
 			return node.capture(ctx, j, s)
-		case doCompare:
+		case doCompare, doStagePatch:
 			_, err := here.run(ctx, j, s, s)
 			return err
 		case doStage, doPrepare:
