@@ -25,7 +25,8 @@ const (
 	manifestType    = "application/vnd.oci.image.manifest.v1+json"
 
 	configFormat = `{"os": "linux", "architecture": %q, "rootfs": {"type": "layers", "diff_ids": [%q]},
-		"config": {"Env": ["PATH=/usr/lib/postgresql/17/bin:/usr/sbin:/usr/bin"], "StopSignal": "SIGINT", "Cmd": %s}}`
+		"config": {"Env": ["PATH=/usr/lib/postgresql/17/bin:/usr/sbin:/usr/bin", "PGDATA=/var/lib/postgresql/data"],
+		"StopSignal": "SIGINT", "Cmd": %s}}`
 	manifestFormat = `{"schemaVersion": 2, "mediaType": %q,
 		"config": {"mediaType": "application/vnd.oci.image.config.v1+json", "digest": %q, "size": %d},
 		"layers": [{"mediaType": "application/vnd.oci.image.layer.v1.tar", "digest": %q, "size": %d}]}`

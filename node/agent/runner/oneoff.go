@@ -36,7 +36,9 @@ type oneOff struct {
 	network string
 	// instead means that it has the place and addresses of the unit's container, which must not start meanwhile.
 	instead bool
-	cancel  context.CancelCauseFunc
+	// isolated means that it has a copy of the data and no network, so it and the unit need not wait for each other.
+	isolated bool
+	cancel   context.CancelCauseFunc
 }
 
 // queuedOneOff is a command that waits to be admitted.
@@ -58,11 +60,22 @@ func (refusal) Unwrap() error   { return podman.ErrConflict }
 type Attach func(ctx context.Context, id string, start func() error) (int, error)
 
 // RunOnce runs a command in a new container like the one with the ID r.Container, and then removes it. The command is
-// stopped before that instance is stopped, replaced or moved.
+// stopped before that instance is stopped, replaced or moved, unless it uses a copy of the data.
 func (w *Runner) RunOnce(ctx context.Context, r streamproto.ExecRequest, attach Attach) (code int, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	o := &oneOff{cancel: cancel}
+	o := &oneOff{cancel: cancel, isolated: r.DataCopy != ""}
+	var data DataCopy
+	if o.isolated {
+		claimed := false
+		if w.claimData != nil {
+			data, claimed = w.claimData(r.DataCopy, r.Container)
+		}
+		if !claimed {
+			return 0, refusal("the copy of the data has expired: try again")
+		}
+		defer data.Delete()
+	}
 	admitted := make(chan error, 1)
 	enqueue := func() {
 		w.queued = append(w.queued, queuedOneOff{
@@ -88,6 +101,11 @@ func (w *Runner) RunOnce(ctx context.Context, r streamproto.ExecRequest, attach 
 		return 0, err
 	}
 	i := o.instance(r)
+	if o.isolated {
+		if i, err = data.isolate(i); err != nil {
+			return 0, err
+		}
+	}
 	defer w.release(o, i.ID)
 	id, err := w.create(w.ctx, i, o.network) // if it were canceled, the container could appear after its removal
 	if err == nil {
@@ -111,7 +129,7 @@ func (w *Runner) admitQueued() {
 			q.admitted <- q.ctx.Err()
 		case at < 0:
 			q.admitted <- refusal("the container is being replaced, or does not belong to a service")
-		case w.now < q.until && w.order[at].unsettled():
+		case !q.isolated && w.now < q.until && w.order[at].unsettled():
 			w.deadline(q.until)
 			return false
 		default:
@@ -141,6 +159,9 @@ func (u *unit) startsOrStops() bool {
 func (w *Runner) admit(o *oneOff, u *unit) error {
 	o.unit = u
 	o.of = *u.want
+	if o.isolated {
+		return nil
+	}
 	o.barred = w.mayNotRun(u)
 	o.instead = !u.runs()
 	switch lender := w.networkLender(o.of); {
@@ -185,7 +206,7 @@ func (o *oneOff) instance(r streamproto.ExecRequest) workload.Instance {
 	s.Ports = nil
 	s.Expose = nil
 	s.Logging = &workload.Logging{Driver: "none"}
-	if o.network != "" { // these settings come with the network
+	if o.network != "" || o.isolated { // these settings come with the network
 		s.Networks = nil
 		s.Egress = nil
 		s.ExtraHosts = nil

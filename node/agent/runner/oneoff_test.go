@@ -15,6 +15,10 @@ import (
 // runOnce starts a command that runs until it is canceled. It returns its container and its result.
 func (r *rig) runOnce(ctx context.Context, service string) (podman.Container, <-chan error) {
 	request := streamproto.ExecRequest{Container: r.status(service).Container, Command: []string{"migrate"}}
+	return r.runRequest(ctx, request)
+}
+
+func (r *rig) runRequest(ctx context.Context, request streamproto.ExecRequest) (podman.Container, <-chan error) {
 	started, done := make(chan podman.Container, 1), make(chan error, 1)
 	go func() {
 		defer close(started)
@@ -69,6 +73,54 @@ func TestOneOffRunsBesideItsService(t *testing.T) {
 		cancel()
 		r.after(time.Minute)
 		r.want("db", workload.StateRunning, "")
+	})
+}
+
+func TestOneOffOnACopyReachesNothingOfItsService(t *testing.T) {
+	run(t, func(r *rig) {
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		deleted := false
+		r.SetDataCopies(func(id, _ string) (DataCopy, bool) {
+			pathOf := func(m workload.Mount) (string, error) { return map[string]string{"rows": "/copy/rows"}[m.Source], nil }
+			return DataCopy{PathOf: pathOf, Delete: func() { deleted = true }}, id == "known"
+		})
+		db := instance("db")
+		db.Spec.Privileged = true
+		db.Spec.Mounts = []workload.Mount{
+			{Type: workload.MountVolume, Source: "rows", Target: "/a"},
+			{Type: workload.MountVolume, Source: "cache", Target: "/b"},
+			{Type: workload.MountBind, Source: "/srv/config", Target: "/c", ReadOnly: true},
+			{Type: workload.MountBind, Source: "/srv/dumps", Target: "/d"},
+			{Type: workload.MountBind, Source: "/run/postgresql", Target: "/e", ReadOnly: true},
+		}
+		r.applyPlan(db)
+		r.after(time.Minute)
+
+		request := streamproto.ExecRequest{Container: r.status("db").Container, OneOff: true, DataCopy: "expired"}
+		if _, done := r.runRequest(ctx, request); !strings.Contains(fmt.Sprint(<-done), "has expired") {
+			t.Error("a command with an unknown copy was not refused")
+		}
+		request.DataCopy = "known"
+		c, done := r.runRequest(ctx, request)
+		spec := r.engine.named(c.Name).spec
+		var mounts []string
+		for _, m := range spec.Mounts {
+			mounts = append(mounts, m.Source+":"+m.Target)
+		}
+		if got, want := strings.Join(mounts, " "), "/copy/rows:/a :/b /srv/config:/c"; got != want {
+			t.Errorf("got the mounts %q, want %q", got, want)
+		}
+		if spec.NetworkMode != "none" || len(spec.Networks) > 0 || spec.Privileged {
+			t.Errorf("got %+v, want no network and no privileges", spec)
+		}
+
+		cancel()
+		r.after(time.Minute)
+		<-done
+		if _, err := r.engine.Inspect(context.Background(), c.ID); err == nil || !deleted {
+			t.Errorf("after the command: container error %v, copy deleted %t; want both gone", err, deleted)
+		}
 	})
 }
 

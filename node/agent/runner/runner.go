@@ -159,6 +159,7 @@ type Runner struct {
 	suspended       []string // instance IDs; see Suspend
 	jobs            []*job
 	queued          []queuedOneOff
+	claimData       ClaimData
 	hooks           map[string]hookRecord // by container ID
 	enabled         map[string]bool       // see Enable
 	lease           lease

@@ -31,6 +31,7 @@ func FromStreamRequest(r streamproto.StreamRequest) *StreamRequest {
 			Cols:         uint32(r.Exec.Cols),
 			OneOff:       r.Exec.OneOff,
 			NoEntrypoint: r.Exec.NoEntrypoint,
+			DataCopy:     r.Exec.DataCopy,
 		}}}
 	case r.Scrape != nil:
 		return &StreamRequest{
@@ -76,6 +77,7 @@ func (x *StreamRequest) ToStreamRequest() streamproto.StreamRequest {
 			Cols:         side(e.GetCols()),
 			OneOff:       e.GetOneOff(),
 			NoEntrypoint: e.GetNoEntrypoint(),
+			DataCopy:     e.GetDataCopy(),
 		}}
 	case *StreamRequest_Scrape:
 		s := m.Scrape

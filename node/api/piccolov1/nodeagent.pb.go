@@ -3803,6 +3803,7 @@ type ExecRequest struct {
 	Cols          uint32                 `protobuf:"varint,9,opt,name=cols,proto3" json:"cols,omitempty"`
 	OneOff        bool                   `protobuf:"varint,10,opt,name=one_off,json=oneOff,proto3" json:"one_off,omitempty"` // in a temporary copy of the container
 	NoEntrypoint  bool                   `protobuf:"varint,11,opt,name=no_entrypoint,json=noEntrypoint,proto3" json:"no_entrypoint,omitempty"`
+	DataCopy      string                 `protobuf:"bytes,12,opt,name=data_copy,json=dataCopy,proto3" json:"data_copy,omitempty"` // id of the data that a one-off command uses instead of the service's
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3912,6 +3913,13 @@ func (x *ExecRequest) GetNoEntrypoint() bool {
 		return x.NoEntrypoint
 	}
 	return false
+}
+
+func (x *ExecRequest) GetDataCopy() string {
+	if x != nil {
+		return x.DataCopy
+	}
+	return ""
 }
 
 // StreamPiece is one message of a stream. Each side may send 128 KiB before it must wait for credit from the other
@@ -5124,7 +5132,7 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x06follow\x18\x02 \x01(\bR\x06follow\x12\x12\n" +
 	"\x04tail\x18\x03 \x01(\x03R\x04tail\x120\n" +
 	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
-	"\x05until\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\x94\x02\n" +
+	"\x05until\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\xb1\x02\n" +
 	"\vExecRequest\x12\x1c\n" +
 	"\tcontainer\x18\x01 \x01(\tR\tcontainer\x12\x18\n" +
 	"\acommand\x18\x02 \x03(\tR\acommand\x12\x10\n" +
@@ -5137,7 +5145,8 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x04cols\x18\t \x01(\rR\x04cols\x12\x17\n" +
 	"\aone_off\x18\n" +
 	" \x01(\bR\x06oneOff\x12#\n" +
-	"\rno_entrypoint\x18\v \x01(\bR\fnoEntrypoint\"\xd3\x01\n" +
+	"\rno_entrypoint\x18\v \x01(\bR\fnoEntrypoint\x12\x1b\n" +
+	"\tdata_copy\x18\f \x01(\tR\bdataCopy\"\xd3\x01\n" +
 	"\vStreamPiece\x123\n" +
 	"\aopening\x18\x01 \x01(\v2\x19.piccolo.v1.StreamOpeningR\aopening\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x12\n" +

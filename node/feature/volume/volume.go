@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/feature/volume/anonymous"
+	"piccolo.io/piccolo/node/feature/volume/datacopy"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/history"
 	"piccolo.io/piccolo/node/feature/volume/place"
@@ -76,6 +77,7 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, ListFiles, s.listFiles)
 	op.HandleAction(h.Router, DownloadFile, s.downloadFile)
 	op.Handle(h.Router, RestorePath, s.restorePath)
+	op.Handle(h.Router, CopyData, s.copyData)
 	op.Handle(h.Router, Drill, s.drill)
 	s.history = history.New(h, s.places, s.disks, s.backups)
 	op.Handle(h.Router, MakeSnapshot, s.makeSnapshot)
@@ -98,6 +100,7 @@ func serve(h *feature.Host) *server {
 func ServeNode(n *feature.Node) {
 	transfer.ServeNode(n)
 	place.ServeNode(n)
+	datacopy.ServeNode(n)
 	anonymous.ServeNode(n)
 	volumebackup.ServeNode(n)
 	history.ServeNode(n, disk.ServeNode(n))

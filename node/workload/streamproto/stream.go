@@ -80,6 +80,8 @@ type ExecRequest struct {
 	// Command is then passed to the entrypoint, unless NoEntrypoint is set. It defaults to the service's command.
 	OneOff       bool `json:"one_off,omitempty"`
 	NoEntrypoint bool `json:"no_entrypoint,omitempty"`
+	// DataCopy is the ID of a temporary copy of the service's data. A one-off command then uses that, and no network.
+	DataCopy string `json:"data_copy,omitempty"`
 }
 
 // Variables returns Env by name.
@@ -163,7 +165,10 @@ func (r ExecRequest) validate() error {
 	if missing || blank {
 		return topology.Invalidf("no command specified")
 	}
-	size := len(r.User) + len(r.WorkDir)
+	if r.DataCopy != "" && !r.OneOff {
+		return topology.Invalidf("only a one-off command can use a copy of the data")
+	}
+	size := len(r.User) + len(r.WorkDir) + len(r.DataCopy)
 	for _, text := range append(append([]string{r.User, r.WorkDir}, r.Command...), r.Env...) {
 		if strings.ContainsRune(text, 0) {
 			return topology.Invalidf("the command must not contain a NUL character")

@@ -106,6 +106,38 @@ write_after_first_backup() {
   piccolo exec -u postgres db -- psql -c CHECKPOINT
 }
 
+# check_path_of_protected_volume restores a file from a snapshot, and reads what that has replaced.
+check_path_of_protected_volume() (
+  set -e
+  in_data() { piccolo exec -u postgres db -- sh -c "cd \$PGDATA && $1"; }
+  in_data 'mkdir notes && echo first >notes/a && chmod 640 notes/a && touch -d @1000000000 notes/a'
+  piccolo volume snapshot pgdata notes
+  in_data 'echo second >notes/a'
+  piccolo volume files pgdata notes --snapshot notes | grep notes/a
+  piccolo volume restore pgdata --snapshot notes --path notes/a --yes
+  test "$(in_data 'cat notes/a && stat -c "%U %a %Y" notes/a')" = $'first\npostgres 640 1000000000'
+  replaced=$(piccolo volume show pgdata | awk '$1 == "Replaced" && $2 ~ /-part$/ { print $2 }')
+  test "$(piccolo volume export pgdata - --replaced "$replaced" | tar -xO ./notes/a)" = second
+  piccolo volume rm pgdata --old --yes
+  test -z "$(piccolo volume show pgdata | grep 'Replaced.*-part')"
+  piccolo volume snapshot pgdata notes --rm
+)
+
+# check_copies_are_deleted kills the daemon under a command that runs on a copy of the broker's backup.
+check_copies_are_deleted() (
+  set -e
+  copies() { for n in 1 2 3; do ssh root@10.77.0.1$n 'ls /var/lib/piccolo/data-copies; podman ps -a | grep -e -run-' 2>/dev/null; done; true; }
+  await '^$' copies
+  piccolo run --at "$before" mqtt sh -c 'ls /mosquitto/data; grep -c eth /proc/net/dev; exec sleep 300' >~/run.log 2>&1 </dev/null &
+  await $'mosquitto.db\n0$' cat ~/run.log
+  for n in 1 2 3; do
+    # shellcheck disable=SC2016 # the board expands it
+    ssh root@10.77.0.1$n 'test -z "$(ls /var/lib/piccolo/data-copies)" || systemctl kill -s KILL --kill-whom=main piccolo'
+  done
+  await '^$' copies
+  await '( Ready .*){3}' piccolo node ls
+)
+
 # prepare_nas gives the fifth board an SFTP account, whose key is ~/nas.key.
 prepare_nas() {
   cp ~/plain ~/nas.key

@@ -35,8 +35,9 @@ func (a *Commands) AppRunCommand() kit.Command {
 			"piccolo app run shop/web -- ./manage.py migrate",
 			"piccolo app run -it --entrypoint sh shop/db",
 			"piccolo run --rm db psql -h db < dump.sql",
+			"piccolo run --at 14:00 -u postgres db sh -c 'pg_ctl -s -l /tmp/log start && pg_dump -t orders'",
 		},
-		Flags: append(processFlags(),
+		Flags: append(slices.Concat(processFlags(), earlierDataFlags()),
 			&ucli.StringFlag{Name: "entrypoint", Usage: "run `PROGRAM` instead of the entrypoint, " +
 				"with COMMAND as its arguments"},
 			&ucli.BoolFlag{Name: "no-deps", Usage: "has no effect: dependencies are never started"},
@@ -57,6 +58,9 @@ func (a *Commands) AppRunCommand() kit.Command {
 			return a.Connect(c, func(conn *client.HTTP) error {
 				i, err := a.instanceToCopy(c.Context, conn, c.Args().First())
 				if err != nil {
+					return err
+				}
+				if r.DataCopy, err = a.copyEarlierData(c, conn, i); err != nil {
 					return err
 				}
 				original := workload.Container{

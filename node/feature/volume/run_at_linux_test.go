@@ -1,0 +1,21 @@
+package volume
+
+import (
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/workload"
+)
+
+func TestCopyOfEarlierDataNeedsExecAndABackup(t *testing.T) {
+	c := startShop(t, workload.Protection{})
+	c.running()
+	service := c.server.places.All()[0].Services[0]
+	r := DataCopyRequest{App: "shop", Service: service, Container: "x", At: time.Now()}
+	_, err := CopyData.Call(t.Context(), c.As(auth.RoleOperator), r)
+	c.WantError(err, api.KindDenied, "lacks containers:exec")
+	_, err = CopyData.Call(t.Context(), c.As(auth.RoleAdmin), r)
+	c.WantError(err, api.KindConflict, "has no volume with backups or a history")
+}
