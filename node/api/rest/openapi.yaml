@@ -566,6 +566,22 @@ paths:
       summary: Connect to a container's port
       tags: [apps]
       x-permission: containers:exec
+  /api/v1/apps/{app}/services/{service}/data-copies:
+    post:
+      description: Copies earlier states of a service's volumes to the node of one of its containers, for a one-off command. It also needs the permission to restore them.
+      operationId: copyServiceData
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {in: path, name: service, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/DataCopyRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/DataCopy'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Copy a service's earlier data for a one-off command
+      tags: [apps]
+      x-permission: containers:exec
   /api/v1/apps/{app}/services/{service}/files:
     get:
       description: Downloads a file or directory as a tar archive.
@@ -2387,6 +2403,52 @@ paths:
       summary: Download a volume as a tar archive
       tags: [apps]
       x-permission: containers:exec
+  /api/v1/volumes/{volume}/files/download:
+    post:
+      description: Downloads the content of one file in a backup or in the history of a volume. If it fails after the first byte, the connection is aborted.
+      operationId: downloadPastFile
+      parameters:
+        - {in: path, name: volume, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/DownloadRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/octet-stream: {schema: {format: binary, type: string}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Download a file of a backup or a snapshot
+      tags: [apps]
+      x-permission: containers:exec
+  /api/v1/volumes/{volume}/files/list:
+    post:
+      description: Lists a directory, or describes a file, in a backup or in the history of a volume.
+      operationId: listPastFiles
+      parameters:
+        - {in: path, name: volume, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/FilesRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/PastFiles'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: List the files of a backup or a snapshot
+      tags: [apps]
+      x-permission: containers:exec
+  /api/v1/volumes/{volume}/files/restore:
+    post:
+      description: Replaces one file or directory of a volume with an earlier state. The services keep running. What it replaces is kept in a directory that the result names, under the same path as in the volume.
+      operationId: restorePath
+      parameters:
+        - {in: path, name: volume, required: true, schema: {type: string}}
+        - {description: '`id` names the operation, as for a restore of whole volumes.', in: query, name: id, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/PathRestoreRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Restored'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Restore one file or directory of a volume
+      tags: [apps]
+      x-permission: apps:write
   /api/v1/volumes/{volume}/import:
     post:
       description: Replaces the contents of a volume with a tar archive, which may be compressed with gzip or zstd. No service may be running with the volume. The previous contents are kept.
@@ -3297,6 +3359,24 @@ components:
         volume: {description: 'Exactly one of `volume`, the Podman name, and `path`, the host path, is set.', type: string}
       required: [key, app, name, services]
       type: object
+    DataCopy:
+      additionalProperties: false
+      description: A temporary copy of a service's volumes.
+      properties:
+        id: {description: '`id` is the value for data_copy in the request for a one-off command. It is valid once, and for a minute.', type: string}
+        volumes: {description: '`volumes` has the time of each volume''s state, or the reason why it is not in the copy.', items: {$ref: '#/components/schemas/Restored'}, type: array}
+      required: [id, volumes]
+      type: object
+    DataCopyRequest:
+      additionalProperties: false
+      description: Selects the earlier data of a service.
+      properties:
+        at: {description: '`at` selects the newest state of each volume from before that time.', format: date-time, type: string}
+        container: {description: '`container` is the ID of the service''s container that the command will copy.', type: string}
+        from: {description: '`from` and `key` are those of a restore. Without `from`, a protected volume''s history is preferred to its backups.', type: string}
+        key: {type: string}
+      required: [container, at]
+      type: object
     DataFate:
       additionalProperties: false
       description: What happens to a volume or a writable bind mount.
@@ -3383,6 +3463,18 @@ components:
         volumes: {description: '`volumes` lists the names of the app''s volumes that share the disk.', items: {type: string}, type: array}
         writer: {description: '`writer` is the name of the node that mounts the disk.', type: string}
       required: [state, writer, copies, volumes, size, max_loss]
+      type: object
+    DownloadRequest:
+      additionalProperties: false
+      description: Selects a regular file.
+      properties:
+        at: {format: date-time, type: string}
+        deleted: {type: boolean}
+        from: {type: string}
+        key: {type: string}
+        path: {description: '`path` starts at the top of the volume, which is the default.', type: string}
+        snapshot: {type: string}
+        trust_old_keys: {type: boolean}
       type: object
     DrainProgress:
       additionalProperties: false
@@ -3521,6 +3613,7 @@ components:
         cols: {maximum: 65535, minimum: 0, type: integer}
         command: {description: '`command` is the program and its arguments.', items: {type: string}, minItems: 1, type: array}
         container: {description: Ignored. The path names the container., type: string}
+        data_copy: {description: '`data_copy` is the ID of a temporary copy of the service''s data. A one-off command then uses that, and no network.', type: string}
         env: {description: '`env` holds additional variables as NAME=value.', items: {type: string}, type: array}
         no_entrypoint: {type: boolean}
         one_off: {description: '`one_off` runs the command in a temporary copy of the container, which must belong to a service but need not run. `command` is then passed to the entrypoint, unless `no_entrypoint` is set. It defaults to the service''s command.', type: boolean}
@@ -3617,6 +3710,19 @@ components:
         skipped: {description: '`skipped` is the reason why the files were not compared.', type: string}
         unknown: {additionalProperties: {$ref: '#/components/schemas/Entry'}, type: object}
         written: {description: '`written` means that a node''s files are neither the delivered ones nor the project''s. It is set only on request.', type: boolean}
+      type: object
+    FilesRequest:
+      additionalProperties: false
+      description: Selects the files to list.
+      properties:
+        at: {format: date-time, type: string}
+        deleted: {type: boolean}
+        from: {type: string}
+        key: {type: string}
+        path: {description: '`path` starts at the top of the volume, which is the default.', type: string}
+        recursive: {description: '`recursive` also lists the contents of subdirectories.', type: boolean}
+        snapshot: {type: string}
+        trust_old_keys: {type: boolean}
       type: object
     Finding:
       additionalProperties: false
@@ -4103,6 +4209,41 @@ components:
         name: {description: '`name` is the name that the parent should use for this cluster. It defaults to the cluster''s own name.', type: string}
         token: {type: string}
       required: [master, token]
+      type: object
+    PastFile:
+      additionalProperties: false
+      description: A file, a directory or a link.
+      properties:
+        bytes: {description: '`bytes` is the size of a file. It is 0 for a further name of one whose first name is not listed.', type: integer}
+        gid: {type: integer}
+        mode: {description: '`mode` has the permission bits.', type: integer}
+        modified: {format: date-time, type: string}
+        path: {type: string}
+        target: {description: '`target` is that of a symbolic link, or the first name of a file that has several.', type: string}
+        type: {description: '`type` is "file", "directory", "symlink" or "other".', type: string}
+        uid: {type: integer}
+      required: [path, type, bytes, mode, uid, gid, modified]
+      type: object
+    PastFiles:
+      additionalProperties: false
+      description: Lists files of an earlier state.
+      properties:
+        files: {items: {$ref: '#/components/schemas/PastFile'}, type: array}
+        omitted: {description: '`omitted` counts the files beyond the first 20,000.', type: integer}
+        time: {description: '`time` is that of the state.', format: date-time, type: string}
+      required: [time, files]
+      type: object
+    PathRestoreRequest:
+      additionalProperties: false
+      description: Selects the file or directory to restore.
+      properties:
+        at: {format: date-time, type: string}
+        deleted: {type: boolean}
+        from: {type: string}
+        key: {type: string}
+        path: {description: '`path` starts at the top of the volume, which is the default.', type: string}
+        snapshot: {type: string}
+        trust_old_keys: {type: boolean}
       type: object
     PlanChange:
       additionalProperties: false
