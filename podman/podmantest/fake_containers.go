@@ -170,8 +170,10 @@ type making struct {
 		ContainerPort uint16 `json:"container_port"`
 		Protocol      string `json:"protocol"`
 	} `json:"portmappings"`
-	Volumes []volumeUse `json:"volumes"`
-	Log     struct {
+	Volumes      []volumeUse `json:"volumes"`
+	Mounts       []mountUse  `json:"mounts"`
+	ImageVolumes string      `json:"image_volume_mode"`
+	Log          struct {
 		Driver string `json:"driver"`
 	} `json:"log_configuration"`
 	Health struct {
@@ -260,7 +262,8 @@ func (f *Fake) make(m *making, image *podman.Image) *podman.Container {
 		c.Ports = append(c.Ports, podman.Port(p))
 	}
 	for _, target := range image.Volumes {
-		if !slices.ContainsFunc(m.Volumes, func(v volumeUse) bool { return v.Dest == target }) {
+		hasVolume := slices.ContainsFunc(m.Volumes, func(v volumeUse) bool { return v.Dest == target })
+		if !hasVolume && !slices.Contains(m.Mounts, mountUse{target}) && m.ImageVolumes != "ignore" {
 			m.Volumes = append(m.Volumes, volumeUse{Dest: target})
 		}
 	}
@@ -719,3 +722,8 @@ func (x *running) run(stdin *bufio.Reader, stdout io.Writer) int {
 
 // volumeUse is a volume mount in a create request.
 type volumeUse struct{ Name, Dest string }
+
+// mountUse is a mount of a new container that is no volume.
+type mountUse struct {
+	Dest string `json:"destination"`
+}

@@ -1,7 +1,9 @@
 package runner
 
 import (
+	"errors"
 	"maps"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -98,6 +100,44 @@ func TestWrittenVolumeOutlastsTheImageThatDeclaredIt(t *testing.T) {
 		got := apply("db2", "3", "/data")
 		if list := r.Anonymous(); len(got) != 0 || !list[list.Index(data)].Old() {
 			t.Errorf("it mounts %v, and the list is %+v; want the disposable volume to be an old copy", got, list)
+		}
+	})
+}
+
+func TestNewVolumeOfAnImageHidesNoFiles(t *testing.T) {
+	data := t.TempDir()
+	if err := errors.Join(os.Mkdir(data+"/db", 0o700), os.WriteFile(data+"/db/rows", nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	run(t, func(r *rig) {
+		r.stop()
+		r.keeper = &fakeKeeper{copied: map[string]string{}}
+		r.engine.images["db"] = podman.Image{ID: "i-db", Volumes: []string{"/app/cache", "/app/db"}}
+		r.start()
+		db := instance("db", func(i *workload.Instance) {
+			i.Revision, i.Spec.Image = 2, "db"
+			i.Spec.Mounts = []workload.Mount{{Type: workload.MountBind, Source: data, Target: "/app"}}
+		})
+		r.applyPlan(db)
+		r.after(time.Minute)
+		if got := slices.Collect(maps.Keys(r.engine.named(db.ID).VolumeAt)); !slices.Equal(got, []string{"/app/cache"}) {
+			t.Errorf("got volumes at %v, want one only at /app/cache", got)
+		}
+	})
+}
+
+func TestVolumeOfAContainerThatNeverRanIsListed(t *testing.T) {
+	run(t, func(r *rig) {
+		r.engine.images["db"] = podman.Image{ID: "i-db", Volumes: []string{"/data"}}
+		r.engine.images["db2"] = podman.Image{ID: "i-db2", Volumes: []string{"/data", "/cache"}}
+		for _, image := range []string{"db", "db2", "db"} {
+			r.applyPlan(instance("db", func(i *workload.Instance) { i.Spec.Image, i.Stopped = image, image == "db2" }))
+			r.after(time.Minute)
+		}
+		for name := range r.engine.volumes {
+			if r.Anonymous().Index(name) < 0 {
+				t.Errorf("volume %s is in no list, so nothing deletes it", name)
+			}
 		}
 	})
 }

@@ -105,11 +105,47 @@ func (e *enclosure) run(ctx context.Context, mounts []podman.Mount) error {
 				e.kept[m.Target] = v
 			}
 		}
+		if !marked && v.Name == "" {
+			var err error
+			if marked, err = e.keepVisible(ctx, m.Target); err != nil {
+				return fmt.Errorf("keep the files in %s: %w", m.Target, err)
+			}
+		}
 		if marked {
 			e.enclosed = append(e.enclosed, m.Target)
 		}
 	}
 	return nil
+}
+
+// keepVisible reports whether a target must get no new volume, because that would hide files which the service has
+// written to a volume above it. That happens when an update of the image adds a VOLUME. Data above it is marked, so that
+// the files stay visible in later apps too.
+func (e *enclosure) keepVisible(ctx context.Context, target string) (bool, error) {
+	declaredInFile := slices.ContainsFunc(e.spec.Mounts, func(m podman.Mount) bool { return m.Target == target })
+	isUpdate := e.instance.Revision > max(e.instance.FirstRevision, 1)
+	if declaredInFile || !isUpdate {
+		return false, nil
+	}
+	hasFiles := func(dir string) bool {
+		empty, err := e.isEmpty(dir)
+		return err == nil && !empty
+	}
+
+	dir, sub, above := e.locate(target)
+	parent := ""
+	for other := range e.kept {
+		if workload.PathWithin(target, other) && len(other) > max(len(parent), len(above.Target)) {
+			parent = other
+		}
+	}
+	if v := e.kept[parent]; parent != "" {
+		return v.Written && hasFiles(path.Join(e.dirs[v.Name], strings.TrimPrefix(target, parent))), nil
+	}
+	if dir == "" || !hasFiles(path.Join(dir, sub)) {
+		return false, nil
+	}
+	return true, e.keeper.Enclose(ctx, "", dir, sub, false)
 }
 
 // locate returns where the data above a target has that path on the node. dir is empty if there is no such data.
