@@ -46,6 +46,31 @@ func addTarget(c *cluster, b *browser) {
 	b.check("target-added")
 }
 
+// restoreOneFile begins on the page of the protected volume shop/db.
+func restoreOneFile(c *cluster, b *browser) {
+	c.waitInContainer("shop-db", "mkdir -p root/data/notes && echo first >root/data/notes/a && cat root/data/notes/a", "first")
+	b.click("Snapshot")
+	b.fill("Name", "notes")
+	b.click("Snapshot")
+	b.waitText("Snapshot notes created.", "snapshot notes")
+	c.waitInContainer("shop-db", "echo second >root/data/notes/a && cat root/data/notes/a", "second")
+	b.click("List files")
+	b.choose("Snapshot", "notes")
+	b.click("List files")
+	b.click("notes/")
+	b.waitText("notes/a", "Parent directory")
+	b.check("volume-files")
+
+	// Record the download instead of saving it.
+	eval[bool](b, `!!(URL.createObjectURL = (blob) => { blob.text().then((text) => { window.downloaded = text; }); return 'data:,'; })`)
+	b.click("Download notes/a")
+	b.waitFor(`window.downloaded === 'first\n'`)
+	b.click("Restore notes/a")
+	b.click("Restore")
+	b.waitText("Restored notes/a.")
+	c.waitInContainer("shop-db", "cat root/data/notes/a", "first")
+}
+
 func TestVolumesPage(t *testing.T) {
 	needsBoards(t)
 	t.Parallel()
@@ -90,6 +115,8 @@ volumes:
 	b.check("volume-restore")
 	b.click("Restore")
 	b.waitNoDialog()
+
+	restoreOneFile(c, b)
 
 	b.follow("#/volumes/shop%2Fcache")
 	b.click("Move")

@@ -26,7 +26,8 @@ const disconnected = (method) => ({
 // A path cannot hold a name that is empty, "." or "..": the request would reach another route.
 const unsendableName = /^[^?]*\/\.{0,2}(\/|\?|$)/;
 
-async function request(method, path, body, signal) {
+// request is like call, but returns the response.
+export async function request(method, path, body, signal) {
   if (unsendableName.test(path)) throw { detail: 'invalid name', hint: 'use lowercase letters, digits and hyphens' };
   const init = { method, signal, cache: 'no-store', body, headers: { 'Piccolo-Proof': proof() } };
   if (body !== undefined && !(body instanceof FormData)) {

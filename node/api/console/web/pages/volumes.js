@@ -3,6 +3,7 @@ import { call } from '../api.js';
 import { everyApp, may, useCluster, useLoad } from '../state.js';
 import { ConfirmButton, Facts, Field, html, link, Loading, Note, Page, Problem, Section, size, State, Table, Time, toneOf, useTick, Words } from '../ui.js';
 import { actionsColumn, Loaded, named, Select, Stamp, useOutcome, useRecordsStyle } from './records.js';
+import { EarlierFiles } from './volumes-files.js';
 import { Targets } from './volumes-targets.js';
 
 const tones = { protected: 'ok', current: 'ok', ok: 'ok', unprotected: 'warn', overdue: 'warn', inconsistent: 'warn', failed: 'bad', blocked: 'bad', failing: 'bad', lost: 'bad' };
@@ -189,6 +190,7 @@ function Detail({ id }) {
   const state = JSON.stringify(list.data?.filter((v) => refOf(v) === id));
   const { data, error, reload } = useLoad((list.data || list.error) && pathOf(id), [state, useTick(60000)]);
   const [outcome, report] = useOutcome();
+  const { nodes } = useCluster();
   const files = data?.copies.filter((c) => !c.disk);
   const written = { title: 'Last write', cell: (c) => c.written && html`<${Time} value=${c.written} />` };
   const columns = [
@@ -214,6 +216,8 @@ function Detail({ id }) {
           <${Table} caption="Choices, best first" columns=${choices} rows=${data.choices} rowKey=${(c) => c.command} />
         <//>`}
       ${data?.disk && html`<${Disk} id=${id} volume=${data} done=${done} />`}
+      ${data?.data?.protection && may('containers:exec', data.data.app) && html`
+        <${EarlierFiles} key=${id} id=${id} app=${data.data.app} snapshots=${data.history?.snapshots} operation=${() => newOperation(nodes)} done=${done} />`}
       ${files?.length > 0 && html`<${Section} title="Files"><${Table} caption="Files" columns=${columns} rows=${files} rowKey=${(c) => c.node} /><//>`}
     <//>`;
 }
