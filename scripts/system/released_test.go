@@ -353,6 +353,8 @@ func (r released) expected(t testing.TB, command string) (answer any) {
 	// The releases wrongly called a volume protected whose writer is the only master, and which cannot fail over.
 	onMaster := regexp.MustCompile(`"state": "protected",(\s*"writer": "board1")`)
 	text = onMaster.ReplaceAllString(text, `"state": "unprotected", "cause": "no_quorum",$1`)
+	// Today's message names the volume.
+	text = strings.ReplaceAll(text, "its volume was on", "its volume silo/grain was on")
 	if err := json.Unmarshal([]byte(text), &answer); err != nil {
 		t.Fatal(err)
 	}
@@ -403,6 +405,12 @@ func expired(entry any) bool {
 	return err == nil && at.Before(time.Now())
 }
 
+// readOnly reports whether an entry is a read-only project path, which no release has listed.
+func readOnly(entry any) bool {
+	fields, _ := entry.(map[string]any)
+	return fields["read_only"] == true
+}
+
 // lacks says what of want is not in got; objects there may have more.
 func lacks(path string, want, got any, ignored []string) error {
 	switch w := want.(type) {
@@ -421,6 +429,9 @@ func lacks(path string, want, got any, ignored []string) error {
 		w, g = slices.DeleteFunc(w, expired), slices.DeleteFunc(g, expired)
 		if strings.HasSuffix(path, ".names") { // a service may have gained names
 			g = slices.DeleteFunc(g, func(name any) bool { return !slices.Contains(w, name) })
+		}
+		if path == "volume ls" {
+			g = slices.DeleteFunc(g, readOnly)
 		}
 		if len(g) != len(w) {
 			return fmt.Errorf("%s has %d entries, not %d", path, len(g), len(w))
