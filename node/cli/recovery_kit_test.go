@@ -8,7 +8,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/cli/internal/adapter"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/recoverykit"
@@ -139,6 +143,35 @@ func TestSavedKeyIsSentOnlyForBackups(t *testing.T) {
 		body := b.sent()
 		if got := strings.Contains(body, b.daemon.key.Recipient()); got != want || strings.Contains(body, "hunter2") {
 			t.Errorf("%s: sent %s, want the key: %t, and never the target's password", line, body, want)
+		}
+	}
+}
+
+func TestSavedKeyIsSentOnlyToItsOwnCluster(t *testing.T) {
+	b := newKitBench(t) // its daemon always names the public key of farm
+	b.write(".config/piccolo/recovery-farm.key", string(b.daemon.key.Encode()))
+	for name, c := range map[string]struct {
+		login, child string
+		sent         bool
+	}{
+		"farm":            {login: farmFingerprint, sent: true},
+		"another cluster": {login: strings.Repeat("5", len(farmFingerprint))},
+		"a child of farm": {login: farmFingerprint, child: "barn"},
+	} {
+		token, _, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: c.login, Now: time.Now()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		session := b.app(io.Discard).Session
+		session.Settings = map[string]string{"cluster": c.child, "data_dir": b.env["PICCOLO_DATA_DIR"]}
+		conn, err := session.DialServer("https://127.0.0.1", token.Reveal()) // it does not connect
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx := op.WithTerminal(t.Context(), adapter.TerminalOf(session, nil, conn))
+		key, err := volumebackup.KeyFor(ctx, b.client(), "")
+		if sent := key != ""; err != nil || sent != c.sent {
+			t.Errorf("%s gets the key: %t, %v, want %t", name, sent, err, c.sent)
 		}
 	}
 }

@@ -98,6 +98,8 @@ type Terminal struct {
 	ConfigDir string
 	// NodeKeyFile is where `piccolo init` saves the recovery key. It is empty unless this machine is a node.
 	NodeKeyFile string
+	// Reaches reports whether requests may be trusted to go to the cluster with the given CA fingerprint.
+	Reaches func(fingerprint string) bool
 }
 
 type terminalKey struct{}

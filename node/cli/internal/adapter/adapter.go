@@ -86,6 +86,7 @@ func TerminalOf(a *kit.Session, c *ucli.Context, conn *client.HTTP) op.Terminal 
 		ReadFile:      a.ReadText,
 		ConfigDir:     a.ConfigDir(),
 		NodeKeyFile:   a.NodeKeyFile(),
+		Reaches:       a.Reaches,
 		Service: func(name string) (string, error) {
 			app, service, err := a.FindService(c.Context, conn, name)
 			return app + "/" + service, err

@@ -77,6 +77,7 @@ func (a *Session) DialServer(server, token string, others ...string) (*client.HT
 		return nil, fmt.Errorf("cannot read the clock: %w", err)
 	}
 	a.Remote = true
+	a.pinned = t.Fingerprint
 	config, _, err := pki.EnrolTLS(t.Fingerprint, clock)
 	if err != nil {
 		return nil, err
@@ -87,6 +88,15 @@ func (a *Session) DialServer(server, token string, others ...string) (*client.HT
 			a.Notef("master https://%s is unavailable; using https://%s", lost, answers)
 		},
 	})
+}
+
+// Reaches reports whether the dialed server may be trusted to be of the cluster with the given CA fingerprint. This
+// machine's daemon is trusted. A child cluster is not, because the client does not verify its certificate.
+func (a *Session) Reaches(fingerprint string) bool {
+	if a.Settings["cluster"] != "" {
+		return false
+	}
+	return !a.Remote || a.pinned == fingerprint
 }
 
 // withPort adds the default API port to server if it has no port.

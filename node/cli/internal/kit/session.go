@@ -62,6 +62,8 @@ type Session struct {
 
 	// context is the name of the context that Dial selected, if any.
 	context string
+	// pinned is the fingerprint of the CA that a remote server must have.
+	pinned string
 }
 
 // NewSession returns a session whose settings are not resolved yet.

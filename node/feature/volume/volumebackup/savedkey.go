@@ -36,11 +36,18 @@ func currentRecipient(ctx context.Context, c op.Doer) string {
 }
 
 // savedKey looks for a key where `piccolo install` and `piccolo init` save it.
+//
+// The server has named the recipient. That is public, so any cluster could name another one's, and get its private key.
+// The key must therefore also belong to the cluster that the client has verified.
 func savedKey(ctx context.Context, recipient string) (clusterbackup.Key, bool) {
 	terminal := op.TerminalOf(ctx)
-	if key, found := recoverykit.Keyring(terminal.ConfigDir).Find(recipient); found {
-		return key, true
+	key, found := recoverykit.Keyring(terminal.ConfigDir).Find(recipient)
+	if !found {
+		key, _ = recoverykit.ReadKey(terminal.NodeKeyFile) // most machines have none
+		found = recipient != "" && key.Recipient() == recipient
 	}
-	key, err := recoverykit.ReadKey(terminal.NodeKeyFile)
-	return key, err == nil && key.Recipient() == recipient
+	if !found || !terminal.Reaches(key.Fingerprint) {
+		return clusterbackup.Key{}, false
+	}
+	return key, true
 }
