@@ -96,9 +96,20 @@ func loginRequest(ctx context.Context, address url.URL, sent http.Header) *http.
 func describe(h http.Header, r *http.Request, routed *request) {
 	removeHeaders(h, routed.identityHeaders...)
 	removeHeaders(h, "X-Forwarded-*", "X-Original-*", "X-Rewrite-Url", "X-Real-Ip")
-	routed.from.setHeaders(h)
+	from := routed.from
+	from.host = routed.hostForLogin()
+	from.setHeaders(h)
 	h.Set("X-Forwarded-Method", r.Method)
 	h.Set("X-Forwarded-Uri", r.URL.RequestURI())
+}
+
+// hostForLogin returns the host whose rules the login service applies. A trusted proxy may state its port, but no other
+// name: many proxies pass on a client's X-Forwarded-Host, which could name a website that admits everyone.
+func (r *request) hostForLogin() string {
+	if name, stated := splitHost(r.from.host); name == r.host {
+		return stated
+	}
+	return r.hostHeader
 }
 
 // identityHeadersOf returns the headers that no client of a host may send, or nil if the host has no login service.

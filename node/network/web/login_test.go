@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// loginSite is wiki.test behind a login service, with an open path /open.
+// loginSite is wiki.test behind a login service, with an open path /open. The client of proxied.test is a trusted proxy.
 type loginSite struct {
 	*Server
 	// asked and served hold the last request that the login service and the website's service have received.
@@ -35,8 +35,10 @@ func newLoginSite(t *testing.T, login http.HandlerFunc) *loginSite {
 	}))
 	t.Cleanup(auth.Close)
 	forward := workload.ForwardAuth{Address: "http://auth.sso:9091/verify?a=b", Headers: "remote-user,X-Team"}
+	access := workload.WebAccess{ForwardAuth: forward}
 	site.Set(map[string]Route{
-		"wiki.test":      {To: at(service.Listener), Login: at(auth.Listener), Web: workload.Web{Access: workload.WebAccess{ForwardAuth: forward}}},
+		"proxied.test":   {To: at(service.Listener), Login: at(auth.Listener), Web: workload.Web{Access: access, TrustedProxies: "10.0.0.2"}},
+		"wiki.test":      {To: at(service.Listener), Login: at(auth.Listener), Web: workload.Web{Access: access}},
 		"wiki.test/open": {To: at(service.Listener), Web: workload.Web{Path: "/open"}},
 	})
 	return site
@@ -101,6 +103,20 @@ func TestClientCannotClaimAnIdentityOrAnotherURL(t *testing.T) {
 	wantNone("the open path", site.served.Load())
 	site.post("https://wiki.test/", append(claims[1:], "X-Forwarded-Uri: forged", "X_Forwarded_Host: forged", "X-Original-Method: forged", "Forwarded: forged")...)
 	wantNone("the login service", site.asked.Load())
+}
+
+func TestLoginServiceIsAskedAboutTheHostThatIsServed(t *testing.T) {
+	site := newLoginSite(t, admitAnn)
+	for stated, want := range map[string]string{
+		"public.test":                "proxied.test",
+		"proxied.test:1@public.test": "proxied.test",
+		"proxied.test:8443":          "proxied.test:8443",
+	} {
+		site.post("https://proxied.test/", "X-Forwarded-Host: "+stated)
+		if got := site.asked.Load().Header.Get("X-Forwarded-Host"); got != want {
+			t.Errorf("with %s from the proxy, the login service was asked about %s, want %s", stated, got, want)
+		}
+	}
 }
 
 func TestOnlyAnApprovalOpensTheWebsite(t *testing.T) {
