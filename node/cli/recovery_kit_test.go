@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,15 +26,21 @@ type kitBench struct {
 	*bench
 	// requests receives the body of each request to add a target, or to restore or drill.
 	requests chan string
+	// listFails makes the list of volumes fail.
+	listFails *atomic.Bool
 }
 
 const nasURL = "sftp://anna@127.0.0.1/srv"
 
 func newKitBench(t *testing.T) kitBench {
-	b := kitBench{newBench(t), make(chan string, 1)}
+	b := kitBench{newBench(t), make(chan string, 1), new(atomic.Bool)}
 	mux := http.NewServeMux()
 	answer := func(route string, value any) {
 		mux.HandleFunc(route, func(w http.ResponseWriter, r *http.Request) {
+			if route == volume.List.Route && b.listFails.Load() {
+				w.WriteHeader(http.StatusInternalServerError)
+				return
+			}
 			response := value
 			if body, _ := io.ReadAll(r.Body); r.Method != http.MethodGet { // all three are long operations
 				b.requests <- string(body)
@@ -147,6 +154,21 @@ func TestSavedKeyIsSentOnlyForBackups(t *testing.T) {
 	}
 }
 
+func TestRestoreDoesNotGuessWhatToReplace(t *testing.T) {
+	b := newKitBench(t)
+	b.write(".config/piccolo/recovery-farm.key", string(b.daemon.key.Encode()))
+	b.listFails.Store(true)
+	for doubt, line := range map[string]string{
+		"an empty path":              "volume restore shop/files -y --path=",
+		"whether there is a history": "volume restore shop/db -y --at yesterday",
+	} {
+		code := b.do(t.Context(), strings.Fields(line)...)
+		if restored := b.sent() != ""; code == 0 || restored {
+			t.Errorf("%s: got exit code %d and a restore: %t, want an error", doubt, code, restored)
+		}
+	}
+}
+
 func TestSavedKeyIsSentOnlyToItsOwnCluster(t *testing.T) {
 	b := newKitBench(t) // its daemon always names the public key of farm
 	b.write(".config/piccolo/recovery-farm.key", string(b.daemon.key.Encode()))
@@ -163,7 +185,7 @@ func TestSavedKeyIsSentOnlyToItsOwnCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 		session := b.app(io.Discard).Session
-		session.Settings = map[string]string{"cluster": c.child, "data_dir": b.env["PICCOLO_DATA_DIR"]}
+		session.Settings = map[string]string{"cluster": c.child, "data-dir": b.env["PICCOLO_DATA_DIR"]}
 		conn, err := session.DialServer("https://127.0.0.1", token.Reveal()) // it does not connect
 		if err != nil {
 			t.Fatal(err)

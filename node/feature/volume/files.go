@@ -229,10 +229,8 @@ func runFiles(ctx context.Context, c op.Doer, f filesFlags) (out op.Output, err 
 	if state.At, err = volumebackup.ParseTime(f.At, time.Now()); err != nil {
 		return out, err
 	}
-	if f.Key != "" || needsBackups(ctx, c, state.of(f.Volume)) {
-		if state.Key, err = volumebackup.KeyFor(ctx, c, f.Key); err != nil {
-			return out, err
-		}
+	if state.Key, err = keyForState(ctx, c, state.of(f.Volume), f.Key); err != nil {
+		return out, err
 	}
 	r := FilesRequest{PastPath: PastPath{Volume: f.Volume, Path: f.Path, PastState: state}, Recursive: f.Recursive}
 	list, err := ListFiles.Call(ctx, c, r)

@@ -45,9 +45,11 @@ type restoreFlags struct {
 	Snapshot string `help:"restore snapshot {NAME} of a protected volume"`
 	Deleted  bool   `help:"restore a volume as it was before it was deleted and created again"`
 	As       string `help:"restore into the new volume APP/{NAME}, and leave the original alone"`
-	Path     string `help:"restore only the file or directory at {PATH} in the volume, and stop nothing"`
 	Node     string `help:"{NODE} for data whose node is gone"`
 	Yes      bool   `help:"do not ask for confirmation"`
+
+	// Path is nil without the flag, so that an empty value does not select the whole volume.
+	Path *string `help:"restore only the file or directory at {PATH} in the volume, and stop nothing"`
 
 	IgnoreNewer  bool `flag:"ignore-newer" help:"restore missing data although a node may have a newer version"`
 	TrustOldKeys bool `flag:"trust-old-keys" help:"accept a backup from before the cluster got new keys"`
@@ -68,13 +70,11 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 	if r.At, err = volumebackup.ParseTime(f.At, time.Now()); err != nil {
 		return out, err
 	}
-	if f.Key != "" || needsBackups(ctx, c, r) {
-		if r.Key, err = volumebackup.KeyFor(ctx, c, f.Key); err != nil {
-			return out, err
-		}
+	if r.Key, err = keyForState(ctx, c, r, f.Key); err != nil {
+		return out, err
 	}
-	if f.Path != "" {
-		return runPathRestore(ctx, c, r, f.Path)
+	if f.Path != nil {
+		return runPathRestore(ctx, c, r, *f.Path)
 	}
 	if err = Restore.Check(r); err == nil && !r.All && r.As == "" {
 		question := "Stop the services of " + namesOnSameDisk(ctx, c, r.Volume) +
@@ -97,25 +97,38 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 	return out, nil
 }
 
-// needsBackups reports whether a request without a key is for backups. A key selects them, so it must not be added to
-// a request for the history or a snapshot of a protected volume.
-func needsBackups(ctx context.Context, c op.Doer, r RestoreRequest) bool {
-	if r.Snapshot != "" {
-		return false
-	}
-	if r.All || r.From != "" || r.Deleted {
-		return true
-	}
-	scheduled, _ := volumebackup.ListStatus.Call(ctx, c, op.None{}) // the restore reports the error
-	volumes, _ := List.Call(ctx, c, VolumeQuery{})
-	for _, s := range scheduled {
-		selected := s.App != "" && (s.Name == r.Volume || s.App == r.Volume)
-		hasHistory := slices.ContainsFunc(volumes, func(v VolumeCopy) bool { return v.Ref() == s.Name && v.Disk != nil })
-		if selected && (r.At.IsZero() || !hasHistory) {
-			return true
+// keyForState returns the recovery key for a request: the one in file, or else the saved one if the request needs it.
+func keyForState(ctx context.Context, c op.Doer, r RestoreRequest, file string) (string, error) {
+	if file == "" {
+		if needed, err := needsBackups(ctx, c, r); err != nil || !needed {
+			return "", err
 		}
 	}
-	return false
+	return volumebackup.KeyFor(ctx, c, file)
+}
+
+// needsBackups reports whether a request without a key is for backups. A key selects them, so it must not be added to
+// a request for the history or a snapshot of a protected volume: the backup may have an older state.
+func needsBackups(ctx context.Context, c op.Doer, r RestoreRequest) (bool, error) {
+	if r.Snapshot != "" {
+		return false, nil
+	}
+	if r.All || r.From != "" || r.Deleted {
+		return true, nil
+	}
+	scheduled, _ := volumebackup.ListStatus.Call(ctx, c, op.None{}) // the restore reports the error, or asks for --key
+	selected := slices.DeleteFunc(scheduled, func(s volumebackup.Status) bool {
+		return s.App == "" || s.Name != r.Volume && s.App != r.Volume
+	})
+	if len(selected) == 0 || r.At.IsZero() {
+		return len(selected) > 0, nil
+	}
+
+	volumes, err := List.Call(ctx, c, VolumeQuery{})
+	lacksHistory := func(s volumebackup.Status) bool {
+		return !slices.ContainsFunc(volumes, func(v VolumeCopy) bool { return v.Ref() == s.Name && v.Disk != nil })
+	}
+	return slices.ContainsFunc(selected, lacksHistory), err
 }
 
 // RestoreAndWait runs a restore as an operation. If only some volumes fail, it returns all results with the error.
