@@ -149,14 +149,14 @@ func TestHintsWorkAfterAPartialRestore(t *testing.T) {
 func TestGivingUpDataKeepsTheRestoredVolumes(t *testing.T) {
 	c := startLossOfData(t, manyVolumes, "empty", "nocopy")
 	c.lose()
-	c.piccolo(c.master, ok("`piccolo volume restore --all --key FILE`"), "node rm board3 --yes")
+	c.piccolo(c.master, ok("`piccolo volume restore --all`"), "node rm board3 --yes")
 
 	t.Log("every reason offers the backups that are left")
 	c.shows(c.master, "app show empty",
-		"web .*restore empty/shared --key.*restore empty/uploads --key",
-		"side .*restore empty/shared --key.*restore empty/uploads --key")
+		"web .*restore empty/shared`.*restore empty/uploads`",
+		"side .*restore empty/shared`.*restore empty/uploads`")
 	c.restorePart("empty/uploads")
-	c.shows(c.master, "app show empty", "web .*empty/big was on removed node board3: .*restore empty/shared --key FILE`, or give up")
+	c.shows(c.master, "app show empty", "web .*empty/big was on removed node board3: .*restore empty/shared`, or give up")
 	c.promptly(ok("empty/shared +board2", "nocopy/uploads"), "volume restore --all --node board2 --key "+dataDir+"/recovery.key --yes")
 
 	t.Log("an empty start joins the restored volumes, and a deploy delivers the large directory")

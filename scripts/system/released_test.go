@@ -353,7 +353,8 @@ func (r released) expected(t testing.TB, command string) (answer any) {
 	// The releases wrongly called a volume protected whose writer is the only master, and which cannot fail over.
 	onMaster := regexp.MustCompile(`"state": "protected",(\s*"writer": "board1")`)
 	text = onMaster.ReplaceAllString(text, `"state": "unprotected", "cause": "no_quorum",$1`)
-	// Today's message names the volume.
+	// Today's message names the volume, and its command needs no --key.
+	text = strings.ReplaceAll(text, " --key FILE`", "`")
 	text = strings.ReplaceAll(text, "its volume was on", "its volume silo/grain was on")
 	if err := json.Unmarshal([]byte(text), &answer); err != nil {
 		t.Fatal(err)

@@ -106,7 +106,7 @@ var Restore = op.Op[RestoreRequest, []Restored]{
 			return api.Invalidf("--snapshot requires a single volume, " +
 				"and cannot be combined with --at, --from or --key")
 		case r.Deleted && (!strings.Contains(r.Volume, "/") || r.Key == ""):
-			return api.Invalidf("--deleted requires --key and a single volume, as APP/VOLUME")
+			return api.Invalidf("--deleted requires the recovery key and a single volume, as APP/VOLUME")
 		case r.As != "" && !strings.Contains(r.Volume, "/"):
 			return api.Invalidf("--as requires a single volume, as APP/VOLUME")
 		case r.As != "":

@@ -30,7 +30,7 @@ func restoreCommand() op.Command {
 			"piccolo volume restore shop/pgdata --from nas --at yesterday --as old",
 			"piccolo volume restore shop/pgdata --at 14:03:20",
 			"piccolo volume restore photos/library --path 2026/beach.jpg",
-			"piccolo volume restore --all --key recovery.key",
+			"piccolo volume restore --all",
 		},
 		Action: op.Custom(runRestore),
 	}

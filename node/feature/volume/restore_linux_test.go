@@ -203,7 +203,7 @@ func TestBackupsFollowIdentity(t *testing.T) {
 	runtest.Eventually(t, "the hint", func() string {
 		st, err := api.GetStatus.Call(ctx, admin, op.None{})
 		_, hint, _ := strings.Cut(fmt.Sprint(st.Down), "restore the backup of 2")
-		if !strings.Contains(hint, "`piccolo volume restore "+ref+" --key FILE`, or "+workload.StartEmptyHint("shop")) {
+		if !strings.Contains(hint, "`piccolo volume restore "+ref+"`, or "+workload.StartEmptyHint("shop")) {
 			return fmt.Sprint(st.Down, err)
 		}
 		return ""

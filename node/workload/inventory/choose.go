@@ -82,7 +82,7 @@ func (p Piece) Command(v Version) string {
 	case v.Source == Empty:
 		return "piccolo app start " + p.App + " --empty"
 	case v.Source == Backup:
-		return "piccolo volume restore " + p.Ref() + " --key FILE"
+		return "piccolo volume restore " + p.Ref()
 	case v.Source == Copy:
 		return "piccolo volume takeover " + p.Ref() + " " + v.Place
 	}

@@ -140,8 +140,9 @@ func (j *journal) resumeOn(board string) {
 	}
 }
 
-// hintedCommand matches a command in a hint that chooses among the files on the boards.
-var hintedCommand = regexp.MustCompile("`piccolo (volume (?:move|takeover|restore) [^`]+)`")
+// hintedCommand matches a command in a hint that chooses among the versions of the data. The first group is set if the
+// hint says that it uses a board's files.
+var hintedCommand = regexp.MustCompile("(use the files on [^ ]+ with )?`piccolo (volume (?:move|takeover|restore) [^`]+)`")
 
 // commandToUse returns the first command that the waiting service's reason offers, other than the restore of a backup.
 func (j *journal) commandToUse(board string) string {
@@ -152,8 +153,9 @@ func (j *journal) commandToUse(board string) string {
 	}
 	j.log("# the service waits: %s", strings.ReplaceAll(reasons, "\n", " | "))
 	for _, match := range hintedCommand.FindAllStringSubmatch(reasons, -1) {
-		if !strings.Contains(match[1], "--key") {
-			return strings.ReplaceAll(match[1], "NODE", board)
+		usesFiles := match[1] != ""
+		if command := match[2]; usesFiles || !strings.HasPrefix(command, "volume restore ") {
+			return strings.ReplaceAll(command, "NODE", board)
 		}
 	}
 	fail(operationEnd, "%s is back with the data, but the service neither runs nor says how to use it:\n%s", board, tail(reasons, 12))

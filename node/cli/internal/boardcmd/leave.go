@@ -183,7 +183,7 @@ func (a *Commands) VolumesOn(ctx context.Context, conn *client.HTTP, n topology.
 		}
 	}
 	if len(restores) > 1 {
-		restores = []string{"restore the backups with `piccolo volume restore --all --key FILE`"}
+		restores = []string{"restore the backups with `piccolo volume restore --all`"}
 	}
 	return awaitedVolumes(names, restores) + display.Sanitize(warning), nil
 }

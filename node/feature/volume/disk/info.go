@@ -209,7 +209,7 @@ func (s *Service) recoveryHint(r Record, f state.Facts) string {
 		hint = "fix the problem on " + s.nameOf(r.Writer) + ", or "
 	}
 	if len(heirs) == 0 {
-		return hint + fmt.Sprintf("restore a backup with `piccolo volume restore %s --key FILE`", r.label())
+		return hint + fmt.Sprintf("restore a backup with `piccolo volume restore %s`", r.label())
 	}
 	hint += fmt.Sprintf("accept a possible loss with `piccolo volume takeover %s %s`", r.label(), heirs[0])
 	if len(heirs) > 1 {

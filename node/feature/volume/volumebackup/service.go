@@ -129,7 +129,7 @@ func (s Status) RestoreHint() string {
 }
 
 func restoreCommand(volume string) string {
-	return "`piccolo volume restore " + volume + " --key FILE`"
+	return "`piccolo volume restore " + volume + "`"
 }
 
 // newest returns the newest backup of some data, if it has a target. The version has no date if this master knows of no
