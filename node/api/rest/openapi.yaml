@@ -4605,6 +4605,7 @@ components:
         ignore_newer: {description: '`ignore_newer` restores missing data although a reachable node may have a newer version.', type: boolean}
         key: {description: '`key` is the content of the recovery key''s file. It is never stored.', type: string}
         node: {description: '`node` receives data that is on no reachable node. The default is the best node that can run the services.', type: string}
+        skip_damaged: {description: '`skip_damaged` leaves out the files whose content is missing or damaged on the target, instead of failing.', type: boolean}
         snapshot: {description: '`snapshot` selects a snapshot of a protected volume. With `at` but neither `from` nor `key`, its history is used too.', type: string}
         trust_old_keys: {description: '`trust_old_keys` allows a `key` from before the cluster got new keys, and with it the backups of that time.', type: boolean}
         volume: {description: '`volume` is APP/NAME, or APP for all its volumes that have backups. `all` selects every volume whose data is missing instead.', type: string}
@@ -4613,6 +4614,7 @@ components:
       additionalProperties: false
       description: The outcome for one volume.
       properties:
+        damaged: {description: '`damaged` names the files that SkipDamaged has left out, or the first 20 and the number of the others.', type: string}
         error: {description: '`error` is the reason why the volume could not be restored. It appears only in the result of a failed operation.', type: string}
         inconsistent: {description: '`inconsistent` is the reason why the volume may never have had the restored state.', type: string}
         node: {description: '`node` is the name of the node that has the volume.', type: string}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup/packs"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -52,6 +54,26 @@ func TestBackupUploadsChangesAndRepairsItsPacks(t *testing.T) {
 	_, err = Restore.Call(ctx, admin, restore)
 	c.WantError(err, api.KindConflict, `"./holiday/video" is in pack`)
 	c.Must(os.Remove(dir + "/unsaved")) // so the restore has changed nothing
+	if hint := api.Classify(err).Hint; !strings.Contains(hint, "--skip-damaged") {
+		t.Errorf("the hint is %q", hint)
+	}
+	rest := filepath.Join(on.volumes, "piccolo-shop-rest")
+	on.Report(func(p workload.Plan, r *workload.Report) {
+		on.report(p, r)
+		if _, err := os.Stat(rest + "/_data/holiday"); err == nil {
+			r.Volumes = append(r.Volumes, filepath.Base(rest))
+		}
+	})
+	on.fake.Intercept(func(_ string, _ http.ResponseWriter, _ *http.Request, serve func()) { serve() }) // allows removals
+	asNew := RestoreRequest{Volume: ref, Key: restore.Key, As: "rest"}
+	_, err = Restore.Call(ctx, admin, asNew)
+	c.WantError(err, api.KindConflict, `"./holiday/video" is in pack`)
+	asNew.SkipDamaged = true
+	done, err := Restore.Call(ctx, admin, asNew)
+	c.Must(err)
+	if files, err := os.ReadDir(rest + "/_data/holiday"); len(files) > 0 || err != nil || done[0].Damaged != `"holiday/video"` {
+		t.Errorf("the restore returned %+v, and the folder has %v, %v; want it without the video", done, files, err)
+	}
 	wantAdded("the repair", int64(len(video)))
 
 	list, err := volumebackup.ListArchives.Call(ctx, admin, volumebackup.ArchivesRequest{Selection: volumebackup.Selection{Name: ref}})
@@ -124,5 +146,43 @@ func TestPushedImagesAreBackedUpWithTheCluster(t *testing.T) {
 	restored := slices.ContainsFunc(done, func(r Restored) bool { return r.Volume == "image shop-project-files:1" && !r.Time.IsZero() })
 	if len(blobs.gone) > 0 || !skipped || !restored {
 		t.Errorf("the restore returned %+v, and left %d blobs missing", done, len(blobs.gone))
+	}
+}
+
+// unreadableBlobs is a master's store of blobs whose contents are wrong until it is repaired.
+type unreadableBlobs struct {
+	api.Blobs
+	path string
+}
+
+func (b unreadableBlobs) OpenBlob(string) (io.ReadSeekCloser, error) { return os.Open(b.path) }
+
+func TestRepairedBlobIsBackedUp(t *testing.T) {
+	c, _, _, _ := startBackedUpShop(t)
+	layer := random(1000)
+	blob := workload.Blob{Digest: fmt.Sprintf("sha256:%x", sha256.Sum256(layer)), Size: int64(len(layer))}
+	file := filepath.Join(t.TempDir(), "blob")
+	c.server.Blobs = unreadableBlobs{c.server.Blobs, file}
+	c.server.KeepImages(func(string) []string { return []string{"shop"} })
+	c.Must(os.WriteFile(file, make([]byte, len(layer)), 0o600))
+	_, _, err := c.Master.Apps().PutImage(t.Context(), workload.Image{Ref: "web:1", Digest: blob.Digest, Blobs: []workload.Blob{blob}})
+	c.Must(err)
+	lacksImage := func() bool {
+		return slices.Contains(c.backUp("cluster").Lacks, "an image that the leader could not read")
+	}
+	before := lacksImage()
+	c.Must(os.WriteFile(file, layer, 0o600))
+	if after := lacksImage(); !before || after {
+		t.Errorf("the backup lacks the image: %t before the repair, and %t after it", before, after)
+	}
+}
+
+func TestBackupReplacesTheInstructionsOfAnEarlierRelease(t *testing.T) {
+	c, _, _, usb := startBackedUpShop(t)
+	readme, _ := filepath.Glob(usb + "/*/about/README.txt")
+	c.Must(os.WriteFile(readme[0], []byte("age -d -i recovery.key FILE | zstd -d | tar x"), 0o600))
+	c.backUp("cluster")
+	if text, err := os.ReadFile(readme[0]); !strings.Contains(string(text), packs.Recipe) {
+		t.Errorf("the file has %q, %v", text, err)
 	}
 }

@@ -48,6 +48,8 @@ type RestoreRequest struct {
 	Node string `json:"node,omitempty"`
 	// IgnoreNewer restores missing data although a reachable node may have a newer version.
 	IgnoreNewer bool `json:"ignore_newer,omitempty"`
+	// SkipDamaged leaves out the files whose content is missing or damaged on the target, instead of failing.
+	SkipDamaged bool `json:"skip_damaged,omitempty"`
 	// ID names the operation. With it, the request can be repeated, and the restore continues if the caller disconnects.
 	ID string `json:"-" query:"id"`
 }
@@ -78,10 +80,28 @@ type Restored struct {
 	Recreated bool `json:"recreated,omitempty"`
 	// Inconsistent is the reason why the volume may never have had the restored state.
 	Inconsistent string `json:"inconsistent,omitempty"`
+	// Damaged names the files that SkipDamaged has left out, or the first 20 and the number of the others.
+	Damaged string `json:"damaged,omitempty"`
 	// Skipped is the reason why the volume was left alone.
 	Skipped string `json:"skipped,omitempty"`
 	// Error is the reason why the volume could not be restored. It appears only in the result of a failed operation.
 	Error string `json:"error,omitempty"`
+}
+
+// maxDamagedPaths limits the names in Restored.Damaged, which is stored with the operation.
+const maxDamagedPaths = 20
+
+// describeDamaged returns Restored.Damaged.
+func describeDamaged(paths []string) string {
+	var quoted []string
+	for _, path := range paths[:min(len(paths), maxDamagedPaths)] {
+		quoted = append(quoted, fmt.Sprintf("%.200q", path))
+	}
+	text := strings.Join(quoted, ", ")
+	if more := len(paths) - len(quoted); more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
 }
 
 // dataIsPresent is the only reason for skipping a volume that needs no attention.
@@ -130,6 +150,9 @@ func (r RestoreRequest) operation() string {
 	}
 	if r.IgnoreNewer {
 		text += " ignoring newer versions"
+	}
+	if r.SkipDamaged {
+		text += " skipping damaged files"
 	}
 	if r.Snapshot != "" {
 		text += " to snapshot " + topology.Shorten(r.Snapshot)
@@ -357,6 +380,7 @@ func (r RestoreRequest) recoveryKey() (clusterbackup.Key, error) {
 // wanted returns the backups that the request selects.
 func (r RestoreRequest) wanted() (w volumebackup.Wanted, err error) {
 	w = volumebackup.Wanted{From: r.From, TrustOldKeys: r.TrustOldKeys, At: r.At, Deleted: r.Deleted}
+	w.SkipDamaged = r.SkipDamaged
 	w.Key, err = r.recoveryKey()
 	return w, err
 }
@@ -566,7 +590,9 @@ func (x *restore) restoreAsNew(ctx context.Context) error {
 
 // outcome describes a part that was restored.
 func (x *restore) outcome(p *restorePart) Restored {
-	return Restored{Volume: p.Ref(), Node: x.to.Name, Time: x.files.time(p.source), Inconsistent: p.source.Inconsistent}
+	r := Restored{Volume: p.Ref(), Node: x.to.Name, Time: x.files.time(p.source), Inconsistent: p.source.Inconsistent}
+	r.Damaged = describeDamaged(p.source.LeftOut)
+	return r
 }
 
 // newVolume creates a plain volume of an app from what stage extracts, and adds result to the journal under its name.

@@ -52,6 +52,7 @@ type restoreFlags struct {
 	Path *string `help:"restore only the file or directory at {PATH} in the volume, and stop nothing"`
 
 	IgnoreNewer  bool `flag:"ignore-newer" help:"restore missing data although a node may have a newer version"`
+	SkipDamaged  bool `flag:"skip-damaged" help:"leave out the files that are damaged in the backup, instead of failing"`
 	TrustOldKeys bool `flag:"trust-old-keys" help:"accept a backup from before the cluster got new keys"`
 }
 
@@ -66,6 +67,7 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 		Node:         f.Node,
 		TrustOldKeys: f.TrustOldKeys,
 		IgnoreNewer:  f.IgnoreNewer,
+		SkipDamaged:  f.SkipDamaged,
 	}
 	if r.At, err = volumebackup.ParseTime(f.At, time.Now()); err != nil {
 		return out, err
@@ -160,6 +162,9 @@ func RestoredTable(done []Restored) op.Output {
 		}
 		if d.Inconsistent != "" {
 			result += "; the backup is inconsistent, so check the data: " + d.Inconsistent
+		}
+		if d.Damaged != "" {
+			result += "; damaged and left out: " + d.Damaged
 		}
 		if d.Recreated {
 			result += "; it was recently created again: use --deleted to restore the deleted volume instead"

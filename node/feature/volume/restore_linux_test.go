@@ -189,6 +189,11 @@ func TestBackupsFollowIdentity(t *testing.T) {
 	c.wantRecreated(volumebackup.Wanted{Key: key, Newest: true})
 	restores(true, "precious")
 	restores(true, "precious") // a client may repeat the request
+	reading, err := c.server.backups.Find(ctx, c.server.places.All()[0].Data, volumebackup.Wanted{Key: key, Deleted: true})
+	c.Must(err)
+	_, err = volumebackup.Prune.Call(ctx, admin, prune)
+	c.WantError(err, api.KindConflict, "is being restored")
+	reading.Close()
 	_, err = volumebackup.Prune.Call(ctx, admin, prune)
 	c.Must(err)
 	wantDeleted(false)

@@ -284,8 +284,8 @@ func mountWithin(app workload.App, service workload.Service, v place.Volume, nam
 
 // runPathRestore is `volume restore` with --path.
 func runPathRestore(ctx context.Context, c op.Doer, whole RestoreRequest, name string) (op.Output, error) {
-	if whole.All || whole.As != "" || whole.Node != "" || whole.IgnoreNewer {
-		return op.Output{}, api.Invalidf("--path cannot be combined with --all, --as, --node or --ignore-newer")
+	if whole.All || whole.As != "" || whole.Node != "" || whole.IgnoreNewer || whole.SkipDamaged {
+		return op.Output{}, api.Invalidf("--path cannot be combined with --all, --as, --node, --ignore-newer or --skip-damaged")
 	}
 	r := PathRestoreRequest{PastPath: PastPath{Volume: whole.Volume, Path: name, PastState: whole.pastState()}}
 	if err := RestorePath.Check(r); err != nil {

@@ -254,6 +254,7 @@ func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done R
 	archives := map[string]*volumebackup.Source{}
 	defer files.close()
 	var need transfer.Space
+	var leftOut []string
 	for _, v := range x.disk.Volumes {
 		b := x.archive
 		if v.Key != x.volume.Key {
@@ -283,9 +284,13 @@ func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done R
 		}
 		b.Options = x.options(v.Name)
 		archives[v.Name] = b
+		for _, name := range b.LeftOut { // the volumes of a disk share one outcome
+			leftOut = append(leftOut, path.Join(v.Name, name))
+		}
 		x.replaced = append(x.replaced, v)
 	}
 	done.Time = x.archive.Time
+	done.Damaged = describeDamaged(leftOut)
 	stage := func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error) {
 		return files.stage(ctx, archives[volume], into)
 	}

@@ -39,6 +39,9 @@ type Change struct {
 	// its stamp. Omitted means that the stamp is in Volume.Known. The change then has Size, but no Content.
 	Stamp   Stamp
 	Omitted bool
+	// Torn is set for Content with a Stamp. The sink calls it after it has read the content. If it returns true, the file
+	// has changed meanwhile, and the sink must not remember the stamp, which can return with the rollback of a disk.
+	Torn func() bool
 }
 
 // Stamp identifies a version of a regular file across captures and reboots, even after its directory was renamed. The

@@ -137,7 +137,8 @@ func (s *scan) sendContent(e *entry, c Change, handle *os.File, st *unix.Stat_t)
 	}
 	defer f.Close()
 	live := s.mode != sendAll
-	inMemory := live && isInMemory(f)
+	system := fileSystemOf(f)
+	inMemory := live && system.isInMemory()
 	suspect := inMemory || live && mayHaveWriter(f)
 	if suspect {
 		// This write-protects the mapped pages. Some file systems cannot sync, and the checksum covers those.
@@ -145,8 +146,12 @@ func (s *scan) sendContent(e *entry, c Change, handle *os.File, st *unix.Stat_t)
 	}
 
 	// During a pause, a file is read without waiting for a tick, and may have a frozen writer.
-	if live && !suspect {
+	if s.Incremental && live && !suspect && system.hasChangeTimes() {
 		c.Stamp = lasting
+		c.Torn = func() bool {
+			var after unix.Stat_t
+			return unix.Fstat(int(f.Fd()), &after) != nil || lastingStamp(e.name, &after) != lasting
+		}
 	}
 
 	c.Size = st.Size
@@ -234,12 +239,35 @@ func mayHaveWriter(f *os.File) bool {
 	return false
 }
 
-func isInMemory(f *os.File) bool {
+// fileSystem is the type of a file system, as statfs returns it.
+type fileSystem uint32
+
+const (
+	unknownFileSystem fileSystem = 0
+	zfsMagic                     = 0x2fc12fc1
+)
+
+func fileSystemOf(f *os.File) fileSystem {
 	var st unix.Statfs_t
 	if unix.Fstatfs(int(f.Fd()), &st) != nil {
+		return unknownFileSystem
+	}
+	return fileSystem(st.Type)
+}
+
+func (t fileSystem) isInMemory() bool {
+	return t == unix.TMPFS_MAGIC || t == unix.RAMFS_MAGIC || t == unknownFileSystem
+}
+
+// hasChangeTimes reports whether files have a time that no program can set back. On FAT and most FUSE mounts, it only
+// repeats the modification time.
+func (t fileSystem) hasChangeTimes() bool {
+	switch t {
+	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC,
+		unix.BCACHEFS_SUPER_MAGIC, unix.OVERLAYFS_SUPER_MAGIC, zfsMagic:
 		return true
 	}
-	return uint32(st.Type) == unix.TMPFS_MAGIC || uint32(st.Type) == unix.RAMFS_MAGIC
+	return false
 }
 
 // extentsOf returns the parts of a file that are not holes. Space that a database has reserved counts as data.

@@ -138,6 +138,14 @@ func TestLaterCaptureReadsOnlyWhatMayHaveChanged(t *testing.T) {
 	}
 }
 
+func TestFileSystemsWithoutAChangeTimeGiveNoStamps(t *testing.T) {
+	for _, system := range []fileSystem{unix.MSDOS_SUPER_MAGIC, unix.EXFAT_SUPER_MAGIC, unix.FUSE_SUPER_MAGIC, unknownFileSystem} {
+		if system.hasChangeTimes() {
+			t.Errorf("type %#x counts as having change times", system)
+		}
+	}
+}
+
 func TestAlwaysPauseTakesWhatAStopWrites(t *testing.T) {
 	r := newRig(t, t.TempDir())
 	r.write("0/old", "a")

@@ -129,6 +129,14 @@ func (e *s3Error) Is(err error) bool {
 	return false
 }
 
+func (e *s3Error) refuses() bool {
+	switch e.status {
+	case http.StatusUnauthorized, http.StatusPaymentRequired, http.StatusForbidden, http.StatusTooManyRequests:
+		return true
+	}
+	return false
+}
+
 // classified marks the error as temporary if it is.
 func (e *s3Error) classified() error {
 	switch {

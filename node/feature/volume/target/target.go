@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"net/url"
 	"path"
@@ -39,6 +40,12 @@ type fullError struct{ error }
 
 func (e fullError) Unwrap() error      { return e.error }
 func (fullError) Is(target error) bool { return target == ErrFull }
+
+// IsRefusal reports whether an error says that the target denies a request, as it does once a download limit is reached.
+func IsRefusal(err error) bool {
+	response, isS3 := errors.AsType[*s3Error](err)
+	return isS3 && response.refuses() || errors.Is(err, fs.ErrPermission)
+}
 
 // toEnd is the length of a range that has the rest of an object.
 const toEnd = 1 << 62

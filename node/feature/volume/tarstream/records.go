@@ -14,6 +14,11 @@ const (
 	// TypeLabel is the type of a volume label, which GNU tar skips silently. Piccolo 1.0 refuses an archive with a
 	// label, and quotes the label in its error.
 	TypeLabel = 'V'
+	// IndexLabel begins the index of an incremental backup, which Piccolo 1.0 takes for a whole archive. The slash makes
+	// its drill fail too.
+	IndexLabel = "/this backup requires Piccolo 1.1 or later on the leader"
+	// TornLabel follows a file with a stamp that changed while it was read. That stamp never had this content.
+	TornLabel = "the previous file changed while it was read"
 	// AttributePrefix starts the PAX record of an extended attribute.
 	AttributePrefix = "SCHILY.xattr."
 

@@ -50,10 +50,12 @@ func Entries(in io.Reader, visit func(h *tar.Header, content io.Reader) error) e
 		} else if err != nil {
 			return err
 		}
-		if h.Typeflag == tar.TypeXGlobalHeader || h.Typeflag == tarstream.TypeLabel {
-			continue
+		if h.Typeflag == tarstream.TypeLabel {
+			err = checkLabel(h)
+		} else if h.Typeflag != tar.TypeXGlobalHeader {
+			err = visit(h, archive)
 		}
-		if err := visit(h, archive); err != nil {
+		if err != nil {
 			return err
 		}
 	}

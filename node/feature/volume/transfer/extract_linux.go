@@ -167,7 +167,7 @@ func (x *extractor) extractEntry(h *tar.Header, content io.Reader) (written bool
 		return false, nil
 	}
 	if h.Typeflag == tarstream.TypeLabel {
-		return false, nil
+		return false, checkLabel(h)
 	}
 	isDevice := h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock
 	if x.skipDevices && isDevice {
@@ -252,6 +252,14 @@ func (x *extractor) extractEntry(h *tar.Header, content io.Reader) (written bool
 		return false, err
 	}
 	return true, x.setAttributes(h)
+}
+
+// checkLabel refuses the index of a backup, which would replace a volume with a list of its files.
+func checkLabel(h *tar.Header) error {
+	if h.Name == tarstream.IndexLabel {
+		return errors.New("it is the index of a backup, which only `piccolo volume restore` can read")
+	}
+	return nil
 }
 
 // reopenDir prepares a directory that an archive lists again for more entries. It removes the attributes of the earlier

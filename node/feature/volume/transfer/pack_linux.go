@@ -40,6 +40,16 @@ func (p *packer) add(c capture.Change) error {
 	if c.Deleted {
 		p.deleted[c.Name] = true
 	}
+	if err := p.addEntry(c); err != nil {
+		return err
+	}
+	if c.Torn != nil && c.Torn() {
+		return p.archive.AddLabel(tarstream.TornLabel)
+	}
+	return nil
+}
+
+func (p *packer) addEntry(c capture.Change) error {
 	h := headerOf(c)
 	for _, e := range c.Extents {
 		h.Size += e.Length

@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/feature/volume/capture"
 	"piccolo.io/piccolo/node/feature/volume/target"
+	"piccolo.io/piccolo/node/feature/volume/tarstream"
 	"piccolo.io/piccolo/node/feature/volume/transfer/transfertest"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup/packs"
 )
@@ -71,15 +72,54 @@ func throughPacks(t *testing.T, archive []byte) []byte {
 	defer dir.Close()
 	key, err := clusterbackup.NewKey("home", strings.Repeat("ab", 16), time.Now())
 	must(t, err)
-	r := &packs.Repository{Target: dir, Series: "data", CheckPresent: func(context.Context) error { return nil }}
+	present := func(context.Context) error { return nil }
+	r := &packs.Repository{Target: dir, Series: "data", CheckPresent: present, CheckReadable: present}
 	w, err := r.Begin(ctx, packs.Options{Recipient: key.Recipient(), Check: CheckEntry})
 	must(t, err)
 	var index, restored bytes.Buffer
 	must(t, w.Store(ctx, bytes.NewReader(archive), &index, func(int64) {}))
+	// A leader of 1.0 takes the index for the archive.
+	_, extractErr := extract(ctx, t.TempDir(), bytes.NewReader(index.Bytes()), Options{})
+	if _, _, checkErr := Check(bytes.NewReader(index.Bytes())); extractErr == nil || checkErr == nil {
+		t.Errorf("the index passes for an archive: %v, %v", extractErr, checkErr)
+	}
 	x, err := r.Open(index.Bytes(), key)
 	must(t, err)
 	must(t, x.WriteTar(ctx, &restored, ""))
 	return restored.Bytes()
+}
+
+func TestFileThatChangesWhileItIsReadIsLabeled(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	must(t, os.WriteFile(dir+"/edited", []byte("old"), 0o600), os.WriteFile(dir+"/steady", []byte("old"), 0o600))
+	v, err := openVolume(dir)
+	must(t, err)
+	defer v.Dir.Close()
+	var out bytes.Buffer
+	p := newPacker(&out)
+	v.Incremental = true
+	stamped := false
+	v.Sink = func(c capture.Change) error {
+		if c.Name == "./edited" && c.Stamp != (capture.Stamp{}) {
+			stamped = true
+			must(t, os.WriteFile(dir+"/edited", []byte("new"), 0o600))
+		}
+		return p.add(c)
+	}
+	_, err = capture.Run(t.Context(), []capture.Volume{v}, capture.Options{Pause: func() error { return nil }})
+	must(t, err, p.close())
+	if !stamped {
+		t.Skip("files on this file system get no stamps")
+	}
+	var names []string
+	archive := tar.NewReader(&out)
+	for h, err := archive.Next(); err == nil; h, err = archive.Next() {
+		names = append(names, h.Name)
+	}
+	if want := []string{"./", "./edited", tarstream.TornLabel, "./steady", "./", "./edited"}; !slices.Equal(names, want) {
+		t.Errorf("got %q, want %q", names, want)
+	}
 }
 
 // TestArchiveHasTheFinalState changes volumes while they are read. The first one is left alone.

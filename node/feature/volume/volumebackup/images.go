@@ -29,6 +29,8 @@ const (
 	imagesName, imagesDir = "/images", "images"
 	// imagesEvery only sets how many of its backups stay whatever their dates: see Series.expired.
 	imagesEvery = 12 * time.Hour
+	// maxTags keeps the list of the blobs that a backup lacks within maxManifest.
+	maxTags = 5000
 )
 
 // ownImages returns the images that were pushed to the cluster, and that a revision of an app uses.
@@ -114,6 +116,7 @@ func (s *Service) writeBlobs(u *upload, known []capture.Stamp, out io.Writer) er
 	if err := archive.Add(&tar.Header{Typeflag: tar.TypeDir, Name: "./", Mode: 0o700}, nil); err != nil {
 		return err
 	}
+	var lacking []string
 	for _, digest := range slices.Sorted(maps.Keys(u.blobs)) {
 		sum := sha256.Sum256([]byte(digest))
 		c := tarstream.Content{Stamp: capture.Stamp(sum[:]), Size: u.blobs[digest]}
@@ -128,13 +131,59 @@ func (s *Service) writeBlobs(u *upload, known []capture.Stamp, out io.Writer) er
 			h.Size = c.Size
 			err = errors.Join(archive.Add(h, blob), blob.Close())
 		} else {
-			u.meta[metaIncomplete] = "true"
+			lacking = append(lacking, tagOf(digest))
 		}
 		if err != nil {
 			return err
 		}
 	}
+	if len(lacking) > 0 {
+		u.meta[metaIncomplete] = strings.Join(lacking[:min(len(lacking), maxTags)], " ")
+	}
 	return archive.Close()
+}
+
+// tagOf returns a short name for a blob, for the metadata that the target can read.
+func tagOf(digest string) string { return fmt.Sprintf("%.4x", sha256.Sum256([]byte(digest))) }
+
+// canComplete reports whether this master now has one of the blobs that a backup lacks.
+func (s *Service) canComplete(m Manifest, blobs map[string]int64) bool {
+	for digest := range blobs {
+		if !strings.Contains(m.Meta[metaIncomplete], tagOf(digest)) {
+			continue
+		}
+		if blob := s.openIntact(digest); blob != nil {
+			_ = blob.Close() // read-only
+			return true
+		}
+	}
+	return false
+}
+
+// spareLastCopies returns the expired backups of the images without those that may have the last copy of a blob. For each
+// blob that the newest backup lacks, that is the last one that did not lack it.
+func (s *Store) spareLastCopies(ctx context.Context, list []Archive, expired []string) ([]string, error) {
+	var lacking []string
+	for i, a := range slices.Backward(list) {
+		isNewest := i == len(list)-1
+		if len(expired) == 0 || !isNewest && len(lacking) == 0 {
+			break
+		}
+		meta, err := s.Meta(ctx, a.Name)
+		if err != nil || isNewest && meta == nil {
+			return nil, err
+		}
+		before := len(lacking)
+		if isNewest {
+			lacking = strings.Fields(meta[metaIncomplete])
+		} else if meta != nil {
+			lacking = slices.DeleteFunc(lacking, func(tag string) bool { return !strings.Contains(meta[metaIncomplete], tag) })
+		}
+		if len(lacking) < before || meta == nil {
+			expired = slices.DeleteFunc(expired, func(name string) bool { return name == a.Name })
+		}
+	}
+	return expired, nil
 }
 
 // openIntact returns a blob, or nil if this master has none that matches the digest.

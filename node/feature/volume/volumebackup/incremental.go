@@ -24,11 +24,12 @@ import (
 // repository returns the packs of the series in dir.
 func (s *Store) repository(dir string) *packs.Repository {
 	return &packs.Repository{
-		Target:       s.target,
-		Root:         s.root,
-		Series:       dir,
-		CheckPresent: s.checkPresent,
-		NeedsClaim:   func(ctx context.Context, name string) (bool, error) { return s.mayBeIndex(ctx, dir, name) },
+		Target:        s.target,
+		Root:          s.root,
+		Series:        dir,
+		CheckPresent:  s.checkPresent,
+		CheckReadable: s.checkReadable,
+		NeedsClaim:    func(ctx context.Context, name string) (bool, error) { return s.mayBeIndex(ctx, dir, name) },
 	}
 }
 
@@ -65,7 +66,7 @@ func (s *Service) beginPacks(ctx context.Context, st *Store, uploads []*upload) 
 	}
 	o := packs.Options{Secret: secret, Recipient: st.recipient, Check: transfer.CheckEntry}
 	for _, u := range uploads {
-		if u.writer, err = st.repository(u.series.Dir).Begin(ctx, o); err != nil {
+		if u.writer, err = u.repository.Begin(ctx, o); err != nil {
 			return err
 		}
 	}
@@ -129,7 +130,7 @@ func copyIndexes(ctx context.Context, st *Store, uploads []*upload) (err error) 
 		if err != nil {
 			return err
 		}
-		if err := st.repository(u.series.Dir).ClaimCopy(ctx, u.made.Name, u.settled.Name); err != nil {
+		if err := u.repository.ClaimCopy(ctx, u.made.Name, u.settled.Name); err != nil {
 			return err
 		}
 		u.meta = maps.Clone(u.settled.Meta)
@@ -153,7 +154,7 @@ func signIndexes(ctx context.Context, st *Store, uploads []*upload) error {
 
 // discardFailed keeps the packs of failed attempts for the next one, within bounds, and returns the error for the user.
 // On a full target they would keep all other backups from succeeding.
-func discardFailed(ctx context.Context, st *Store, uploads []*upload, cause error) error {
+func discardFailed(ctx context.Context, uploads []*upload, cause error) error {
 	full := errors.Is(cause, target.ErrFull)
 	for _, u := range uploads {
 		space, _ := strconv.ParseInt(u.meta[metaSpace], 10, 64) // from describeData
@@ -162,7 +163,7 @@ func discardFailed(ctx context.Context, st *Store, uploads []*upload, cause erro
 			spare = 0
 		}
 		if u.incremental() && ctx.Err() == nil {
-			_ = st.repository(u.series.Dir).Sweep(ctx, spare) // cause is the error to report
+			_ = u.repository.Sweep(ctx, spare) // cause is the error to report
 		}
 	}
 	if !full {
@@ -178,7 +179,7 @@ func (u *upload) inspectNewest(ctx context.Context, st *Store, m Manifest) (inta
 	if !m.isIndex() {
 		return m.Bytes == u.newest().Bytes, nil
 	}
-	err := st.repository(u.series.Dir).Inspect(ctx, m.Name)
+	err := u.repository.Inspect(ctx, m.Name)
 	if err != nil && !errors.Is(err, ErrDamaged) {
 		return false, err
 	}
@@ -191,20 +192,21 @@ func (u *upload) inspectNewest(ctx context.Context, st *Store, m Manifest) (inta
 	return err == nil, nil
 }
 
-// sweep deletes the packs in dir that no backup needs.
-func (s *Store) sweep(ctx context.Context, dir string) error {
-	err := s.repository(dir).Sweep(ctx, 0)
+// sweep deletes the packs that no backup needs.
+func sweep(ctx context.Context, r *packs.Repository) error {
+	err := r.Sweep(ctx, 0)
 	if errors.Is(err, ErrDamaged) {
 		return api.Conflictf("%w", err).
-			WithHint("this ends when that backup expires; to end it now, delete the files of that name on the target")
+			WithHint("that backup can still be restored, but no space is freed while it is kept; " +
+				"to give it up now, delete its .json and .tar.zst.age files on the target")
 	}
 	return err
 }
 
 // scrub reads back the packs whose turn has come, and reports whether it has found damage.
-func (s *Service) scrub(ctx context.Context, st *Store, u *upload) (found bool, _ error) {
+func (s *Service) scrub(ctx context.Context, u *upload) (found bool, _ error) {
 	report := func() { op.Report(ctx, op.Progress{Text: "checking earlier backups of " + u.label()}) }
-	damaged, err := st.repository(u.series.Dir).Scrub(ctx, s.h.Now(), report)
+	damaged, err := u.repository.Scrub(ctx, s.h.Now(), report)
 	if len(damaged) > 0 {
 		s.reportDamage(u, fmt.Sprintf("%d of its packs, such as %s, no longer have what was uploaded", len(damaged), damaged[0]))
 	}
@@ -233,7 +235,7 @@ func (s *Source) ReadPath(ctx context.Context, path string, read func(io.Reader)
 		_, err := io.Copy(io.Discard, r)
 		return err
 	})
-	return suggestOlder(s.explainPath(err, path))
+	return explainDamage(s.explainPath(err, path))
 }
 
 func (s *Source) explainPath(err error, path string) error {

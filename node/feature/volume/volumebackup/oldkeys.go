@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
-	"path"
-	"strings"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/clusterbackup"
@@ -30,7 +28,7 @@ func (s *Service) inheritMarker(ctx context.Context, st *Store) (bool, error) {
 	for i := 0; err == nil && i < len(all); i++ {
 		var found bool
 		if found, err = st.hasMarker(ctx, rootOf(all[i].Key)); found {
-			return true, st.target.Put(ctx, path.Join(st.root, marker), strings.NewReader(readme))
+			return true, st.putMarker(ctx)
 		}
 	}
 	return false, err

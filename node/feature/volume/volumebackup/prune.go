@@ -117,6 +117,9 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r PruneRequest) (
 		seen[name] = true
 		return repeated
 	})
+	if slices.ContainsFunc(old, func(name string) bool { return s.readers.has(t.To, st, name) }) {
+		return out, api.Conflictf("one of them is being restored").WithHint("try again when that has ended")
+	}
 	out.Deleted = len(old)
 	if err := st.Delete(ctx, old...); err != nil {
 		return out, err
@@ -126,13 +129,13 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r PruneRequest) (
 
 // sweepAll deletes the unneeded packs in dir, and with former also those from before the cluster got new keys.
 func (s *Service) sweepAll(ctx context.Context, st *Store, dir string, former bool) error {
-	if err := st.sweep(ctx, dir); err != nil || !former {
+	if err := sweep(ctx, st.repository(dir)); err != nil || !former {
 		return err
 	}
 	stores, err := s.formerStores(ctx, st)
 	for _, old := range stores {
 		if used, listErr := old.hasMarker(ctx, old.root); used {
-			err = cmp.Or(err, old.sweep(ctx, dir))
+			err = cmp.Or(err, sweep(ctx, old.repository(dir)))
 		} else {
 			err = cmp.Or(err, listErr)
 		}

@@ -40,9 +40,9 @@ const (
 	// metaIndex is set if the object is an index instead of a whole archive. metaStored and metaAdded then have
 	// Archive.Bytes and Archive.Added.
 	metaIndex, metaStored, metaAdded = "index", "stored", "added"
-	// metaSettled is set if no file can have changed without changing the fingerprint, as a write through mmap may.
+	// metaSettled is set if a capture of the volume would store nothing new as long as the fingerprint is the same.
 	metaSettled = "settled"
-	// metaIncomplete is set if a backup of the images lacks some.
+	// metaIncomplete is set if a backup of the images lacks blobs. It has their tags, separated by spaces.
 	metaIncomplete = "incomplete"
 )
 
@@ -56,6 +56,8 @@ const measureTimeout = 30 * time.Minute
 type upload struct {
 	task
 	series *Series
+	// repository has the packs of the series.
+	repository *packs.Repository
 	// list has the archives on the target, and partial the remains of interrupted attempts.
 	list, partial []Archive
 	node          topology.Node
@@ -108,6 +110,7 @@ func (s *Service) attemptArchives(ctx context.Context, group []task, force bool)
 	if _, err := s.updateArchives(ctx, st, group, force); err != nil || group[0].name != clusterName {
 		return err
 	}
+	st.updateMarker(ctx)
 	return s.attemptImages(ctx, st, group[0])
 }
 
@@ -125,7 +128,7 @@ func (s *Service) updateArchives(ctx context.Context, st *Store, group []task, f
 		}
 		err = cmp.Or(err, s.expire(ctx, st, u))
 		if u.incremental() {
-			found, scrubErr := s.scrub(ctx, st, u)
+			found, scrubErr := s.scrub(ctx, u)
 			foundDamage = foundDamage || found
 			err = cmp.Or(err, scrubErr)
 		}
@@ -148,7 +151,7 @@ func (s *Service) makeArchives(ctx context.Context, st *Store, group []task, for
 		if err != nil {
 			return nil, err
 		}
-		current, err := u.isCurrent(ctx, st, s.h.Now())
+		current, err := s.isCurrent(ctx, st, u)
 		if err != nil {
 			return nil, err
 		}
@@ -170,7 +173,7 @@ func (s *Service) makeArchives(ctx context.Context, st *Store, group []task, for
 	if errors.Is(err, errNotUnchanged) {
 		return s.makeArchives(ctx, st, group, true)
 	} else if err != nil {
-		return nil, discardFailed(ctx, st, uploads, err)
+		return nil, discardFailed(ctx, uploads, err)
 	}
 	for _, u := range uploads {
 		s.withState(u.task, func(st *state) {
@@ -188,7 +191,12 @@ func (s *Service) prepareUpload(ctx context.Context, st *Store, t task) (*upload
 		return nil, err
 	}
 	u := &upload{task: t, series: series, list: parseArchives(l.Complete), partial: parseArchives(l.Partial)}
-	s.withState(t, func(st *state) { u.next = st.Archive.Number + 1 })
+	u.repository = st.repository(series.Dir)
+	s.withState(t, func(st *state) {
+		u.next = st.Archive.Number + 1
+		st.claims = cmp.Or(st.claims, new(packs.Summary))
+		u.repository.Summary = st.claims
+	})
 	if len(u.list) > 0 {
 		u.next = max(u.next, u.newest().Number+1)
 	}
@@ -203,11 +211,12 @@ func (s *Service) prepareUpload(ctx context.Context, st *Store, t task) (*upload
 // expire ends a successful attempt, and deletes the expired backups and the packs that only they needed.
 func (s *Service) expire(ctx context.Context, st *Store, u *upload) error {
 	finishErr := u.series.Finish(ctx, st)
-	if u.newest().incomplete { // an older backup may have what it lacks
-		return finishErr
-	}
 	now := s.h.Now()
 	old, err := st.expiredOf(ctx, u.series, u.list, now, u.every())
+	if err == nil && u.name == imagesName {
+		old, err = st.spareLastCopies(ctx, u.list, old)
+	}
+	old = slices.DeleteFunc(old, func(name string) bool { return s.readers.has(u.To, st, name) })
 	for _, a := range u.partial {
 		if u.series.partialExpired(a, u.newest(), now) {
 			old = append(old, a.Name)
@@ -215,7 +224,7 @@ func (s *Service) expire(ctx context.Context, st *Store, u *upload) error {
 	}
 	err = cmp.Or(err, st.Delete(ctx, old...))
 	if err == nil && u.incremental() {
-		err = st.sweep(ctx, u.series.Dir)
+		err = sweep(ctx, u.repository)
 	}
 	return cmp.Or(finishErr, Explain(err, "the backup is stored, but older ones cannot be removed"))
 }
@@ -292,7 +301,7 @@ func (s *Service) recordLocation(ctx context.Context, d workload.Data, node stri
 }
 
 // isCurrent reports whether the newest archive has the data's current state, is intact and opens with the current key.
-func (u *upload) isCurrent(ctx context.Context, st *Store, now time.Time) (bool, error) {
+func (s *Service) isCurrent(ctx context.Context, st *Store, u *upload) (bool, error) {
 	if len(u.list) == 0 {
 		return false, nil
 	}
@@ -305,15 +314,16 @@ func (u *upload) isCurrent(ctx context.Context, st *Store, now time.Time) (bool,
 	for _, key := range []string{metaTaken, metaPause, metaStored, metaAdded, metaSettled, metaIncomplete} {
 		delete(described, key) // they describe the upload, not the data
 	}
-	if !intact || m.Recipient != st.recipient || !maps.Equal(described, u.meta) {
+	if !intact || m.Recipient != st.recipient || !maps.Equal(described, u.meta) || s.canComplete(m, u.blobs) {
 		return false, err
 	}
 	if m.Meta[metaSettled] != "" {
 		u.settled = m
 		return true, nil
 	}
-	// A write through mmap may leave no trace. A capture finds it, and otherwise adds only an index.
-	mustReadAgain := u.incremental() && now.Sub(u.newest().Time).Abs() >= u.keep()
+	// A write through mmap may leave no trace, and wasteful packs stay until a backup does without them. A capture solves
+	// both, and otherwise adds only an index.
+	mustReadAgain := u.incremental() && s.h.Now().Sub(u.newest().Time).Abs() >= u.keep()
 	return !mustReadAgain, nil
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup/packs"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -174,7 +175,9 @@ type state struct {
 	repeat bool
 	// lacksImages means that the newest backup of the cluster's images is incomplete.
 	lacksImages bool
-	upload      func(context.Context, Job) error
+	// claims is that of the task's packs, once an attempt has needed it.
+	claims *packs.Summary
+	upload func(context.Context, Job) error
 }
 
 // withState calls change with the state of a task, while holding s.mu. The state starts over if the task's target or

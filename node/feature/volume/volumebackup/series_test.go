@@ -59,7 +59,8 @@ func TestNewLeaderContinuesASeries(t *testing.T) {
 	u := &upload{task: taskOf(workload.Data{App: "shop", Name: "db"})}
 	u.list, err = st.archives(ctx, dir)
 	isCurrent := func(now time.Time) bool {
-		current, err := u.isCurrent(ctx, st, now)
+		s := &Service{h: &feature.Host{Now: func() time.Time { return now }}}
+		current, err := s.isCurrent(ctx, st, u)
 		c.Must(err)
 		return current
 	}

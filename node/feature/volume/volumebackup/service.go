@@ -30,6 +30,7 @@ type Service struct {
 	places  *place.Service
 	targets *records.Set[record]
 	oldCAs  *records.Direct[[]byte]
+	readers readers
 
 	mu               sync.Mutex
 	plain, protected *lane

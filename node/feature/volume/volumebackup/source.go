@@ -30,6 +30,8 @@ type Wanted struct {
 	Deleted bool
 	// Newest accepts the first backups of a volume that was created again. Otherwise they require At.
 	Newest bool
+	// SkipDamaged reads an incremental backup once in advance, and leaves out the files that are damaged.
+	SkipDamaged bool
 	// Scheduled selects only the backups in the directory that receives the volume's uploads.
 	Scheduled bool
 }
@@ -49,6 +51,11 @@ type Source struct {
 	Needs transfer.Space
 	// Index is set for an incremental backup. It is nil for a disk, and for the whole archives of releases up to 1.0.
 	Index *packs.Index
+	// LeftOut has the paths of the files that SkipDamaged has removed from Index.
+	LeftOut []string
+
+	// release lets the backup expire again. It may be nil.
+	release func()
 }
 
 // Find returns the backup of d that w selects. For an archive, it checks the signature and the key. The caller must
@@ -99,9 +106,10 @@ func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Sourc
 		return src, nil
 	}
 
+	src.release = s.readers.add(t.To, src.Store, src.Name)
 	m, err := src.Store.Manifest(ctx, src.Name)
 	if err != nil {
-		return nil, suggestOlder(err)
+		return nil, explainDamage(err)
 	}
 	src.Options.Size, _ = strconv.ParseInt(m.Meta[metaSize], 10, 64) // only an estimate
 	src.Needs.Bytes, _ = strconv.ParseInt(cmp.Or(m.Meta[metaSpace], m.Meta[metaSize]), 10, 64)
@@ -111,12 +119,16 @@ func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Sourc
 	if err := m.Opens(w.Key); err != nil {
 		return nil, err
 	}
-	if m.isIndex() {
-		if src.Index, err = src.Store.openIndex(ctx, src.Dir, m, w.Key); err != nil {
-			return nil, suggestOlder(err)
-		}
+	if !m.isIndex() {
+		return src, nil
 	}
-	return src, nil
+	if src.Index, err = src.Store.openIndex(ctx, src.Dir, m, w.Key); err != nil {
+		return nil, explainDamage(err)
+	}
+	if w.SkipDamaged {
+		src.LeftOut, err = src.Index.DropDamaged(ctx, op.Counting(ctx, src.verifying(), src.ReadSize(), io.Discard))
+	}
+	return src, err
 }
 
 // chooseByState is like choose, but never returns an archive whose upload began before w.At and took a later state.
@@ -153,16 +165,25 @@ func (s *Service) checkNewestPresent(t task, src *Source) error {
 }
 
 // Close closes the connection to the target.
-func (s *Source) Close() { s.Store.Close() }
+func (s *Source) Close() {
+	s.Store.Close()
+	if s.release != nil {
+		s.release()
+	}
+}
+
+func (s *Source) verifying() string {
+	return "verifying the backup of " + s.Volume.App + "/" + s.Volume.Name
+}
 
 // Verify downloads the backup and checks it against its signed checksum.
 func (s *Source) Verify(ctx context.Context) error {
-	text := "verifying the backup of " + s.Volume.App + "/" + s.Volume.Name
+	text := s.verifying()
 	if s.Index != nil {
-		return suggestOlder(s.Index.WriteTar(ctx, op.Counting(ctx, text, s.ReadSize(), io.Discard), ""))
+		return explainDamage(s.Index.WriteTar(ctx, op.Counting(ctx, text, s.ReadSize(), io.Discard), ""))
 	}
 	op.Report(ctx, op.Progress{Text: text})
-	return suggestOlder(s.Store.Verify(ctx, s.Name))
+	return explainDamage(s.Store.Verify(ctx, s.Name))
 }
 
 // Read calls read with the tar archive, which may be compressed. It is authentic only once the reader has returned io.EOF.
@@ -170,7 +191,7 @@ func (s *Source) Read(ctx context.Context, read func(io.Reader) error) error {
 	if s.Index != nil {
 		return s.ReadPath(ctx, "", read)
 	}
-	return suggestOlder(s.Store.Get(ctx, s.Name, s.Key, read))
+	return explainDamage(s.Store.Get(ctx, s.Name, s.Key, read))
 }
 
 // ReadSize estimates the number of bytes that Read provides.
@@ -181,7 +202,10 @@ func (s *Source) ReadSize() int64 {
 	return s.Bytes
 }
 
-func suggestOlder(err error) error {
+func explainDamage(err error) error {
+	if errors.Is(err, packs.ErrFileDamaged) { // the older backups probably share the pack
+		return api.Conflictf("%w", err).WithHint("to restore all other files, run `piccolo volume restore` with --skip-damaged")
+	}
 	if errors.Is(err, ErrDamaged) {
 		return api.Conflictf("%w", err).WithHint("run `piccolo backup archives`, and choose an older backup with --at")
 	}

@@ -2,6 +2,7 @@ package volumebackup
 
 import (
 	"context"
+	"io"
 	"path"
 	"slices"
 	"strings"
@@ -177,7 +178,7 @@ func (s *Service) initTarget(ctx context.Context, r record) (warning string, _ e
 	}
 	if err == nil {
 		warning = st.target.Warning(ctx)
-		err = st.target.Put(ctx, path.Join(st.root, marker), strings.NewReader(readme))
+		err = st.putMarker(ctx)
 	}
 	return warning, Explain(err, "cannot use backup target %s", r.Name)
 }
@@ -240,6 +241,36 @@ func (s *Store) checkPresent(ctx context.Context) error {
 		return s.errNoMarker()
 	}
 	return err
+}
+
+// checkReadable is like checkPresent, and also downloads the marker.
+func (s *Store) checkReadable(ctx context.Context) error {
+	if err := s.checkPresent(ctx); err != nil {
+		return err
+	}
+	_, err := s.readMarker(ctx)
+	return err
+}
+
+func (s *Store) readMarker(ctx context.Context) (string, error) {
+	r, err := s.target.Get(ctx, path.Join(s.root, marker))
+	if err != nil {
+		return "", err
+	}
+	defer r.Close()
+	text, err := io.ReadAll(io.LimitReader(r, int64(len(readme))+1))
+	return string(text), err
+}
+
+func (s *Store) putMarker(ctx context.Context) error {
+	return s.target.Put(ctx, path.Join(s.root, marker), strings.NewReader(readme))
+}
+
+// updateMarker replaces the instructions of an earlier release, which do not open the present backups.
+func (s *Store) updateMarker(ctx context.Context) {
+	if text, err := s.readMarker(ctx); err == nil && text != readme {
+		_ = s.putMarker(ctx) // the next backup tries again
+	}
 }
 
 // hasMarker reports whether a cluster's directory on the target has its marker.

@@ -9,8 +9,6 @@ import (
 	"sort"
 	"sync"
 
-	"golang.org/x/sync/errgroup"
-
 	"piccolo.io/piccolo/node/feature/volume/capture"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -49,10 +47,9 @@ func (r *Repository) loadCatalog(
 	}
 
 	var mu sync.Mutex
-	reading, ctx := errgroup.WithContext(ctx)
-	reading.SetLimit(maxReads)
+	reading, ctx := newReads(ctx)
 	for i, name := range names {
-		reading.Go(func() error {
+		reading.start(held[name].tableSize, func() error {
 			plain, err := r.readTable(ctx, key, name)
 			if errors.Is(err, ErrDamaged) {
 				return nil

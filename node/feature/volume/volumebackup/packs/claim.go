@@ -11,9 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-
-	"golang.org/x/sync/errgroup"
 )
 
 const (
@@ -81,10 +78,12 @@ type seriesListing struct {
 	// claims is sorted from the newest backup to the oldest.
 	claims []string
 	others map[string]bool
+	// sizes has those of the claims.
+	sizes map[string]int64
 }
 
 func (r *Repository) listSeries(ctx context.Context) (seriesListing, error) {
-	l := seriesListing{others: map[string]bool{}}
+	l := seriesListing{others: map[string]bool{}, sizes: map[string]int64{}}
 	objects, err := r.Target.List(ctx, path.Join(r.Root, r.Series))
 	if err != nil {
 		return l, fmt.Errorf("cannot list %s: %w", r.Series, err)
@@ -93,6 +92,7 @@ func (r *Repository) listSeries(ctx context.Context) (seriesListing, error) {
 		name := strings.TrimPrefix(o.Name, r.Root+"/")
 		if strings.HasSuffix(name, claimSuffix) {
 			l.claims = append(l.claims, name)
+			l.sizes[name] = o.Size
 		} else {
 			l.others[name] = true
 		}
@@ -125,32 +125,4 @@ func (r *Repository) claimedBy(ctx context.Context, index string) (all []claimed
 		all = append(all, packs...)
 	}
 	return all, nil
-}
-
-// allClaimed returns the packs of all readable claims. A pack is wasteful if any of them says so.
-func (r *Repository) allClaimed(ctx context.Context) (map[packName]claimed, error) {
-	l, err := r.listSeries(ctx)
-	if err != nil {
-		return nil, err
-	}
-	all := map[packName]claimed{}
-	var mu sync.Mutex
-	reading, ctx := errgroup.WithContext(ctx)
-	reading.SetLimit(maxReads)
-	for _, claim := range l.claims {
-		reading.Go(func() error {
-			packs, err := r.readClaim(ctx, claim)
-			if errors.Is(err, ErrDamaged) {
-				return nil
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			for _, p := range packs {
-				p.wasteful = p.wasteful || all[p.name].wasteful
-				all[p.name] = p
-			}
-			return err
-		})
-	}
-	return all, reading.Wait()
 }

@@ -25,10 +25,18 @@ type fetcher struct {
 	ctx    context.Context
 	open   map[packName]*openPack
 	buffer *bufio.Reader
+	// unopenable has the errors of the packs of which nothing can be read, so that each is not tried for every file.
+	unopenable map[packName]error
 }
 
 func (x *Index) newFetcher(ctx context.Context) *fetcher {
-	return &fetcher{Index: x, ctx: ctx, open: map[packName]*openPack{}, buffer: bufio.NewReaderSize(nil, 2*ageBlock)}
+	return &fetcher{
+		Index:      x,
+		ctx:        ctx,
+		open:       map[packName]*openPack{},
+		buffer:     bufio.NewReaderSize(nil, 2*ageBlock),
+		unopenable: map[packName]error{},
+	}
 }
 
 // fill sets the frames of a window's chunks. It leaves those of a damaged part of a pack nil.
@@ -61,11 +69,11 @@ func isNear(a, b chunk) bool { return a.pack == b.pack && int64(b.offset)-a.end(
 
 // read sets the frames of chunks in one pack, which are sorted, with one request. The error is that of blameObject.
 func (f *fetcher) read(info packInfo, steps []*step) error {
+	p, err := f.openPack(info)
+	if err != nil {
+		return err
+	}
 	return f.repository.blameObject(f.ctx, func() error {
-		p, err := f.openPack(info)
-		if err != nil {
-			return err
-		}
 		defer p.closeStream()
 		at := int64(steps[0].chunk.offset)
 		length := steps[len(steps)-1].chunk.end() - at
@@ -94,10 +102,17 @@ func (f *fetcher) read(info packInfo, steps []*step) error {
 func (f *fetcher) openPack(info packInfo) (p *openPack, err error) {
 	if p = f.open[info.name]; p != nil {
 		return p, nil
+	} else if err := f.unopenable[info.name]; err != nil {
+		return nil, err
 	}
 	p = &openPack{fetcher: f, packInfo: info}
-	defer p.closeStream()
-	if p.plain, err = f.recovery.DecryptAt(p, info.size); err != nil {
+	err = f.repository.blameObject(f.ctx, func() (err error) {
+		defer p.closeStream()
+		p.plain, err = f.recovery.DecryptAt(p, info.size)
+		return err
+	})
+	if err != nil {
+		f.unopenable[info.name] = err
 		return nil, err
 	}
 	for name := range f.open { // any one will do

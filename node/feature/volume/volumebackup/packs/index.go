@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"strings"
 
@@ -21,8 +20,8 @@ import (
 // ErrNotInBackup means that a backup has no file with some path.
 var ErrNotInBackup = errors.New("the backup has no such file or directory")
 
-// Index reads one backup. It keeps the index compressed, and in addition only the hard links and the files that changed
-// during the backup. It is safe for concurrent use.
+// Index reads one backup. It keeps the index compressed, and in addition only the files that changed during the backup.
+// It is safe for concurrent use.
 type Index struct {
 	repository *Repository
 	recovery   clusterbackup.Key
@@ -38,8 +37,9 @@ type Index struct {
 	// last entry of each name from those rounds, which begin at line firstAmendment. That is 0 if there are none.
 	amendments     map[string]entry
 	firstAmendment int
-	// origins has, by line, the entry that created each file with several names.
-	origins map[int]entry
+	hasLinks       bool
+	// dropped has the names that DropDamaged has removed.
+	dropped map[string]bool
 }
 
 // Open returns the backup with the given decrypted index, which the caller must have authenticated. The index then
@@ -51,13 +51,8 @@ func (r *Repository) Open(index []byte, key clusterbackup.Key) (*Index, error) {
 		compressed: index,
 		packs:      map[uint32]packInfo{},
 		amendments: map[string]entry{},
-		origins:    map[int]entry{},
 	}
-	linked, err := x.survey()
-	if err == nil && len(linked) > 0 {
-		err = x.traceLinks(linked)
-	}
-	if err != nil {
+	if err := x.survey(); err != nil {
 		return nil, fmt.Errorf("cannot read the index: %w", err)
 	}
 	return x, nil
@@ -100,9 +95,8 @@ func (e entry) isAboutFile() bool {
 	return e.kind != kindVersion && e.kind != kindPack && e.kind != kindComment
 }
 
-// survey reads all but the first round of entries, and returns the names to which hard links refer.
-func (x *Index) survey() (linked map[string]bool, _ error) {
-	linked = map[string]bool{}
+// survey reads all but the first round of entries.
+func (x *Index) survey() error {
 	var root string
 	var p fieldParser
 	err := x.eachLine(func(e entry) (err error) {
@@ -118,7 +112,7 @@ func (x *Index) survey() (linked map[string]bool, _ error) {
 		case kindComment:
 			x.comments = append(x.comments, p.text(e.data))
 		case kindHardLink:
-			linked[p.text(e.data)] = true
+			x.hasLinks = true
 		}
 		if !e.isAboutFile() {
 			return err
@@ -135,33 +129,9 @@ func (x *Index) survey() (linked map[string]bool, _ error) {
 		return nil
 	})
 	if err == nil && (x.chunkSize <= 0 || x.chunkSize > maxChunk) {
-		return nil, errors.New("it has no valid version")
+		return errors.New("it has no valid version")
 	}
-	return linked, cmp.Or(err, p.err)
-}
-
-// traceLinks fills x.origins. A link refers to the file that had a name at that line, even if the name is deleted later.
-func (x *Index) traceLinks(linked map[string]bool) error {
-	current := map[string]entry{}
-	return x.eachLine(func(e entry) error {
-		isLink := e.kind == kindHardLink
-		if !e.isAboutFile() || e.kind == kindDeleted || !isLink && !linked[e.name] {
-			return nil
-		}
-		origin := e
-		if isLink {
-			name, _ := unescape(e.data) // survey has done so
-			var found bool
-			if origin, found = current[name]; !found {
-				return fmt.Errorf("%.200q is a link to a file that it does not have", e.name)
-			}
-		}
-		x.origins[e.number] = origin
-		if linked[e.name] {
-			current[e.name] = origin
-		}
-		return nil
-	})
+	return cmp.Or(err, p.err)
 }
 
 // compareNames orders names as a capture visits them: a directory comes directly before its contents.
@@ -208,16 +178,18 @@ func isWithin(name, dir string) bool {
 }
 
 // walk calls visit for path and everything below it, and with parents also for the directories above it. The first name
-// of a file that it visits has the content, and the others are links to that name. visit may return fs.SkipDir.
+// of a file that it visits has the content, and the others are links to that name.
 func (x *Index) walk(path string, parents bool, visit func(entry) error) error {
 	top, err := cleanName(path)
 	if err != nil {
 		return err
 	}
+	links, err := x.traceLinks(top)
+	if err != nil {
+		return fmt.Errorf("cannot read the index: %w", err)
+	}
 	var above []entry
-	var skipped string
 	found := false
-	firstNames := map[int]string{}
 	err = x.eachFile(func(e entry) error {
 		if !isWithin(e.name, top) {
 			if parents && isWithin(top, e.name) {
@@ -232,15 +204,7 @@ func (x *Index) walk(path string, parents bool, visit func(entry) error) error {
 			}
 		}
 		above = nil
-		if skipped != "" && isWithin(e.name, skipped) {
-			return nil
-		}
-		err := visit(x.resolveLink(e, firstNames))
-		if errors.Is(err, fs.SkipDir) {
-			skipped = e.name
-			return nil
-		}
-		return err
+		return visit(links.resolve(e))
 	})
 	if err == nil && !found {
 		return ErrNotInBackup
@@ -248,34 +212,14 @@ func (x *Index) walk(path string, parents bool, visit func(entry) error) error {
 	return err
 }
 
-// resolveLink returns the entry to visit for e. firstNames has, by the line of their origin, the files visited so far.
-func (x *Index) resolveLink(e entry, firstNames map[int]string) entry {
-	resolved, hasLinks := x.origins[e.number]
-	if !hasLinks {
-		return e
-	}
-	resolved.name = e.name
-	if first, visited := firstNames[resolved.number]; visited {
-		resolved.kind = kindHardLink
-		resolved.data = escape(first)
-	} else {
-		firstNames[resolved.number] = e.name
-	}
-	return resolved
-}
-
 // Walk calls visit for a path in the volume and everything below it, each directory directly before its contents. It
-// reads no pack. visit may return fs.SkipDir or fs.SkipAll. The error is ErrOutside or ErrNotInBackup for a bad path.
+// reads no pack. The error is ErrOutside or ErrNotInBackup for a bad path.
 func (x *Index) Walk(path string, visit func(*tar.Header) error) error {
-	err := x.walk(path, false, func(e entry) error {
+	return x.walk(path, false, func(e entry) error {
 		h, err := e.header()
 		if err != nil {
 			return err
 		}
 		return visit(h)
 	})
-	if errors.Is(err, fs.SkipAll) {
-		return nil
-	}
-	return err
 }

@@ -15,9 +15,6 @@ import (
 
 const (
 	indexVersion = "1"
-	// An index has the name and the outer form of the whole archives of Piccolo 1.0, so a leader of that release counts
-	// and expires it. The label makes it refuse to restore one.
-	indexLabel = "this backup requires Piccolo 1.1 or later on the leader"
 	// pieceSize is the size at which the text continues in another member of the archive, whose size must be known first.
 	pieceSize = 128 << 10
 )
@@ -37,7 +34,9 @@ func newIndexWriter(out io.Writer, key secret, chunkSize int) (*indexWriter, err
 		return nil, err
 	}
 	w := &indexWriter{compressed: compressed, archive: tarstream.NewWriter(compressed)}
-	if err := w.archive.AddLabel(indexLabel); err != nil {
+	// An index has the name and the outer form of the whole archives of Piccolo 1.0, so a leader of that release counts
+	// and expires it. If that leader restores it, the label makes the node refuse.
+	if err := w.archive.AddLabel(tarstream.IndexLabel); err != nil {
 		return nil, err
 	}
 	first := entry{kind: kindVersion, name: indexVersion, size: strconv.Itoa(chunkSize), data: hex.EncodeToString(key)}

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"time"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -104,6 +105,7 @@ type upload struct {
 	table
 	// number is its position in the writer's list, and length that of its frames so far.
 	number, length uint32
+	started        time.Time
 	// sealed leads through the hash and the pipe to the target, whose result arrives on done.
 	sealed io.WriteCloser
 	hash   hash.Hash
@@ -115,7 +117,7 @@ type upload struct {
 
 func (r *Repository) startUpload(ctx context.Context, recipient string, number uint32) (*upload, error) {
 	in, out := io.Pipe()
-	u := &upload{number: number, hash: sha256.New(), pipe: out, done: make(chan error, 1)}
+	u := &upload{number: number, started: time.Now(), hash: sha256.New(), pipe: out, done: make(chan error, 1)}
 	u.name = packName(randomHex(packNameLength))
 	go func() {
 		err := r.Target.Put(ctx, r.packPath(u.name), in)

@@ -12,6 +12,10 @@ import (
 	"path"
 	"strings"
 
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
+
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/target"
 )
 
@@ -20,8 +24,8 @@ const (
 	maxChunk, maxPack = 4 << 20, 128 << 20
 
 	packSuffix, tableSuffix = ".tar.zst.age", ".table"
-	// maxReads limits the small objects that are downloaded at a time.
-	maxReads = 8
+	// Up to maxReads small objects are downloaded at a time, as long as they have no more than maxReadBytes together.
+	maxReads, maxReadBytes = 8, 1 << 20
 )
 
 // ErrDamaged means that a target returned something other than what the cluster stored.
@@ -35,8 +39,12 @@ type Repository struct {
 	// CheckPresent returns an error unless the target responds and its disk is mounted. Without that, a missing object
 	// proves nothing.
 	CheckPresent func(context.Context) error
+	// CheckReadable returns an error unless the target also sends an object that it is known to have.
+	CheckReadable func(context.Context) error
 	// NeedsClaim reports whether an object in Series is the index of a complete backup, or may be one.
 	NeedsClaim func(ctx context.Context, name string) (bool, error)
+	// Summary is optional. It saves downloads if it outlasts the Repository.
+	Summary *Summary
 
 	// chunkSize and packSize replace the constants in tests.
 	chunkSize, packSize int
@@ -85,7 +93,7 @@ type holding struct {
 }
 
 // usable reports whether a new backup may rely on the pack, which was uploaded with the given size.
-func (h holding) usable(size int64) bool { return h.size == size && !h.retired }
+func (h holding) usable(size int64) bool { return h.size == size && h.tableSize > 0 && !h.retired }
 
 // list returns what the target has of each pack. The marks are listed first: Sweep deletes a mark after its pack, so a
 // pack whose mark has disappeared cannot be in the later listing.
@@ -119,20 +127,23 @@ func (r *Repository) list(ctx context.Context) (map[packName]holding, error) {
 	return held, r.CheckPresent(ctx)
 }
 
-// retire marks a pack so that no new backup uses it. The mark is empty, so that it also fits on a full disk.
+// retire marks a pack so that no new backup uses it.
 func (r *Repository) retire(ctx context.Context, name packName) error {
 	return r.Target.Put(ctx, r.markPath(name), strings.NewReader(""))
 }
 
 // blameObject calls read, which reads one object. The error wraps ErrDamaged if read fails twice although the target
-// responds, as it does with a missing file or a bad sector. Any other error is an outage.
+// sends other objects, as it does with a missing file or a bad sector. Any other error is an outage. To take one for
+// damage would upload all packs again.
 func (r *Repository) blameObject(ctx context.Context, read func() error) (err error) {
 	for range 2 {
 		if err = read(); err == nil {
 			return nil
 		} else if ctx.Err() != nil {
 			return context.Cause(ctx)
-		} else if outage := r.CheckPresent(ctx); outage != nil {
+		} else if target.IsRefusal(err) || errors.Is(err, op.ErrInterrupted) {
+			return err
+		} else if outage := r.CheckReadable(ctx); outage != nil {
 			return outage
 		}
 	}
@@ -144,6 +155,28 @@ type damage struct{ cause error }
 
 func (d *damage) Error() string      { return d.cause.Error() }
 func (*damage) Is(target error) bool { return target == ErrDamaged }
+
+// reads downloads small objects concurrently.
+type reads struct {
+	*errgroup.Group
+	bytes *semaphore.Weighted
+}
+
+func newReads(ctx context.Context) (reads, context.Context) {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(maxReads)
+	return reads{group, semaphore.NewWeighted(maxReadBytes)}, ctx
+}
+
+// start calls read for an object with the listed size, once there is room for it.
+func (r reads) start(size int64, read func() error) {
+	size = min(max(size, 0), maxReadBytes)
+	_ = r.bytes.Acquire(context.Background(), size) // the reads end with their context
+	r.Go(func() error {
+		defer r.bytes.Release(size)
+		return read()
+	})
+}
 
 // readSmall passes the first limit bytes of an object to parse. The error is that of blameObject.
 func (r *Repository) readSmall(ctx context.Context, object string, limit int64, parse func([]byte) error) error {

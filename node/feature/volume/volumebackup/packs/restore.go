@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sync/errgroup"
@@ -19,6 +20,9 @@ import (
 // A restore downloads the chunks of a window of files together, so that it visits each pack once per window. These are
 // the limits of a window, in bytes of frames and in steps.
 const windowBytes, windowSteps = 4 << 20, 4096
+
+// ErrFileDamaged is an ErrDamaged that affects the content of some files, and not the others.
+var ErrFileDamaged error = &damage{ErrDamaged}
 
 // step is the header of a file, or one of the chunks that follow it.
 type step struct {
@@ -44,6 +48,45 @@ func (x *Index) WriteTar(ctx context.Context, out io.Writer, path string) error 
 			return err
 		}
 	}
+	archive := tarstream.NewWriter(buffered)
+	err = x.eachContent(ctx, top, func(f *fileContent) error {
+		if f.sparse {
+			return archive.AddSparse(f.header, f.extentsOf(f.step), f)
+		}
+		return archive.Add(f.header, f)
+	})
+	if err != nil {
+		return err
+	}
+	if err := archive.Close(); err != nil {
+		return err
+	}
+	return buffered.Flush()
+}
+
+// DropDamaged reads the contents of all files to progress. It removes those that it cannot read from the Index, and
+// returns their paths in order. It must not run concurrently with another method.
+func (x *Index) DropDamaged(ctx context.Context, progress io.Writer) (paths []string, _ error) {
+	dropped := map[string]bool{}
+	buffer := make([]byte, 64<<10)
+	err := x.eachContent(ctx, ".", func(f *fileContent) error {
+		_, err := io.CopyBuffer(progress, f, buffer)
+		isDamaged := errors.Is(err, ErrFileDamaged)
+		linksToDamaged := f.header.Typeflag == tar.TypeLink && dropped[f.header.Linkname]
+		if !isDamaged && !linksToDamaged {
+			return err
+		}
+		name := strings.Clone(f.header.Name)
+		dropped[name] = true
+		paths = append(paths, strings.TrimPrefix(name, "./"))
+		return f.skipRest()
+	})
+	x.dropped = dropped
+	return paths, err
+}
+
+// eachContent calls visit for the files at top and the directories above it. visit must read or skip all content.
+func (x *Index) eachContent(ctx context.Context, top string, visit func(*fileContent) error) error {
 	decoder, err := newDecoder(nil)
 	if err != nil {
 		return err
@@ -51,7 +94,6 @@ func (x *Index) WriteTar(ctx context.Context, out io.Writer, path string) error 
 	defer decoder.Close()
 
 	windows := make(chan []step)
-	archive := tarstream.NewWriter(buffered)
 	running, ctx := errgroup.WithContext(ctx)
 	running.Go(func() error {
 		err := x.download(ctx, top, windows)
@@ -63,15 +105,10 @@ func (x *Index) WriteTar(ctx context.Context, out io.Writer, path string) error 
 	running.Go(func() error {
 		a := &assembler{Index: x, ctx: ctx, windows: windows, decoder: decoder, identify: x.key.identifier()}
 		a.spare = x.newFetcher(ctx)
-		return a.writeAll(archive)
+		a.reported = map[packName]bool{}
+		return a.visitAll(visit)
 	})
-	if err := running.Wait(); err != nil {
-		return err
-	}
-	if err := archive.Close(); err != nil {
-		return err
-	}
-	return buffered.Flush()
+	return running.Wait()
 }
 
 func (x *Index) writeComments(out io.Writer) error {
@@ -112,6 +149,9 @@ func (x *Index) download(ctx context.Context, path string, windows chan<- []step
 	}
 
 	err := x.walk(path, true, func(e entry) error {
+		if x.dropped[e.name] {
+			return nil
+		}
 		s, err := x.stepOf(e)
 		if err != nil {
 			return fmt.Errorf("cannot read the index: %.200q: %w", e.name, err)
@@ -152,7 +192,7 @@ func (x *Index) stepOf(e entry) (s step, err error) {
 	return s, nil
 }
 
-// assembler turns steps into tar entries.
+// assembler turns steps into files.
 type assembler struct {
 	*Index
 	ctx     context.Context
@@ -165,6 +205,8 @@ type assembler struct {
 	// spare reads the chunks that a window lacks. copies has the tables of all packs, once one was needed.
 	spare  *fetcher
 	copies *catalog
+	// reported has the packs that were found damaged.
+	reported map[packName]bool
 }
 
 // next returns the next step, or io.EOF.
@@ -186,7 +228,7 @@ func (a *assembler) next() (step, error) {
 	return s, nil
 }
 
-func (a *assembler) writeAll(archive *tarstream.Writer) error {
+func (a *assembler) visitAll(visit func(*fileContent) error) error {
 	for {
 		s, err := a.next()
 		if err == io.EOF {
@@ -194,13 +236,7 @@ func (a *assembler) writeAll(archive *tarstream.Writer) error {
 		} else if err != nil {
 			return err
 		}
-		content := &fileContent{assembler: a, step: s, left: s.header.Size}
-		if s.sparse {
-			err = archive.AddSparse(s.header, a.extentsOf(s), content)
-		} else {
-			err = archive.Add(s.header, content)
-		}
-		if err != nil {
+		if err := visit(&fileContent{assembler: a, step: s, left: s.header.Size}); err != nil {
 			return err
 		}
 	}
@@ -243,6 +279,19 @@ func (f *fileContent) Read(b []byte) (int, error) {
 	n := copy(b, f.data)
 	f.data = f.data[n:]
 	return n, nil
+}
+
+// skipRest passes over the steps of the remaining chunks.
+func (f *fileContent) skipRest() error {
+	for _, c := range f.chunks {
+		if c.isZeros() {
+			continue
+		}
+		if _, err := f.next(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (f *fileContent) advance() error {
@@ -317,9 +366,12 @@ func (a *assembler) salvage(c chunk, size int, file string) ([]byte, error) {
 	} else if !errors.Is(cause, ErrDamaged) {
 		return nil, cause
 	}
-	_ = a.repository.reportDamage(a.ctx, own.name) // the target may be read-only, and Scrub finds it too
+	if !a.reported[own.name] {
+		a.reported[own.name] = true
+		_ = a.repository.reportDamage(a.ctx, own.name) // the target may be read-only, and Scrub finds it too
+	}
 	return nil, fmt.Errorf("%w: %.200q is in pack %s, which is missing or damaged: %w",
-		ErrDamaged, file, a.repository.packPath(own.name), cause)
+		ErrFileDamaged, file, a.repository.packPath(own.name), cause)
 }
 
 func (a *assembler) loadCopies() error {

@@ -74,7 +74,7 @@ func (r *Repository) Scrub(ctx context.Context, now time.Time, progress func()) 
 		next++
 	}
 
-	var uploaded map[packName]claimed
+	var uploaded map[packName]summarized
 	for _, name := range slices.Concat(names[next:], names[:next]) {
 		share := time.Duration(float64(ScrubCycle) * float64(held[name].size) / max(total, 1))
 		t = turn{last: name, paid: t.paid.Add(share)}

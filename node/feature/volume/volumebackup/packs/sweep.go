@@ -38,11 +38,14 @@ func (r *Repository) Sweep(ctx context.Context, spare int64) error {
 
 	// A backup that writes its claim from now on finds these marks, and fails. One that has done so is in the listing.
 	for name, h := range s.unneeded {
-		if h.retired {
+		if h.retired || r.retire(ctx, name) == nil {
 			continue
 		}
-		if err := r.retire(ctx, name); err != nil {
-			return err
+		// A full target may refuse even an empty mark. A pack without a table is unusable too, unless it is about to get one.
+		if h.tableSize == 0 {
+			delete(s.unneeded, name)
+		} else if err := r.Target.Delete(ctx, r.tablePath(name)); err != nil {
+			return fmt.Errorf("cannot delete %s: %w", r.tablePath(name), err)
 		}
 	}
 	after, err := s.honorClaims(ctx)
@@ -82,11 +85,12 @@ func (s *sweep) honorClaims(ctx context.Context) (seriesListing, error) {
 	if err != nil {
 		return l, err
 	}
+	s.summary().removeClaimed(l, s.unneeded)
 	hasClaim := map[string]bool{}
 	for _, claim := range l.claims {
 		index := indexOf(claim)
 		hasClaim[index] = true
-		if len(s.unneeded) == 0 || s.read[claim] || !l.others[index] {
+		if s.read[claim] || !l.others[index] || !s.summary().mayList(claim, s.unneeded) {
 			continue
 		}
 		packs, err := s.readClaim(ctx, claim)

@@ -3,12 +3,16 @@ package packs
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/target"
 	"piccolo.io/piccolo/node/host/runtest"
 )
 
@@ -47,12 +51,21 @@ func TestSweepAndBackupOfTwoMastersLoseNothing(t *testing.T) {
 	start.sweep()
 	start.backUp()
 	start.expire(0)
+	raceSweepAndBackup(t, start, nil)
+	raceSweepAndBackup(t, start, func(method, name string) error {
+		if method == "put" && strings.Contains(name, "/retired/") {
+			return target.ErrFull
+		}
+		return nil
+	})
+}
 
+func raceSweepAndBackup(t *testing.T, start *world, refuse func(method, name string) error) {
 	outcomes := map[bool]int{}
 	// race reports which of the two stalled.
 	race := func(sweepAt, backupAt int, backupStarts, backupEnds bool) (sweepStalled, backupStalled bool) {
 		w := *start
-		w.bucket = &bucket{objects: maps.Clone(start.objects)}
+		w.bucket = &bucket{objects: maps.Clone(start.objects), refuse: refuse}
 		var endSweep, endBackup func() error
 		startSweep := func() {
 			endSweep, sweepStalled = stall(sweepAt, func(before func() error) error { return w.connect(before).Sweep(t.Context(), 0) })
@@ -116,6 +129,78 @@ func TestSweepDeletesNothingUnlessItKnowsWhatIsNeeded(t *testing.T) {
 		w.sweep()
 		if len(w.packs()) != 1 || len(w.names(claimSuffix)) != 1 {
 			t.Errorf("after the backup with a %s claim has expired, the target has %q", what, w.names(""))
+		}
+	}
+}
+
+func TestSweepFreesATargetThatAcceptsNothing(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	for range 2 {
+		w.fill(3, 1000)
+		w.backUp()
+	}
+	w.expire(1)
+	w.refuse = func(method, _ string) error {
+		if method == "put" {
+			return target.ErrFull
+		}
+		return nil
+	}
+	if w.sweep(); len(w.packs()) != 1 {
+		t.Errorf("the target has %q, want one pack", w.packs())
+	}
+	w.wantRestores(w.backups...)
+}
+
+func TestLeaderDownloadsOnlyTheNewestClaims(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.summary = new(Summary)
+	var mu sync.Mutex
+	read := map[string]bool{}
+	w.refuse = func(method, name string) error {
+		mu.Lock()
+		defer mu.Unlock()
+		if method == "get" && strings.HasSuffix(name, claimSuffix) {
+			read[name] = true
+		}
+		return nil
+	}
+	const keep = 8
+	for day := range 3 * keep {
+		clear(read)
+		w.fill(1, 1000)
+		w.backUp()
+		w.expire(keep)
+		w.sweep()
+		if len(read) > 2 || len(w.packs()) > keep || len(w.summary.packs) > keep {
+			t.Fatalf("day %d read %d claims, and left %d packs, of which it remembers %d; want at most 2, %d and %[5]d",
+				day, len(read), len(w.packs()), len(w.summary.packs), keep)
+		}
+	}
+	w.wantRestores(w.backups...)
+}
+
+func TestRefusedDownloadIsNoDamage(t *testing.T) {
+	t.Parallel()
+	errCapped := errors.New("the daily limit is reached")
+	for _, cause := range []error{fs.ErrPermission, op.ErrInterrupted, errCapped} {
+		w := newWorld(t, 1)
+		w.fill(3, 1000)
+		w.backUp()
+		now := time.Unix(1e9, 0)
+		w.scrub(now)
+		w.refuse = func(method, name string) error {
+			if method == "get" && (strings.HasSuffix(name, packSuffix) || cause == errCapped && name == "marker") {
+				return cause
+			}
+			return nil
+		}
+		damaged, scrubErr := w.connect(nil).Scrub(t.Context(), now.Add(ScrubCycle), func() {})
+		_, restoreErr := w.restore(w.newest(), "")
+		if marks := w.names("/retired/"); len(damaged)+len(marks) > 0 || !errors.Is(scrubErr, cause) || !errors.Is(restoreErr, cause) {
+			t.Errorf("%v: found %q damaged, retired %q, and returned %v and %v", cause, damaged, marks, scrubErr, restoreErr)
 		}
 	}
 }
@@ -279,6 +364,7 @@ func runRandomOperations(w *world) {
 	// excused has the backups that may need a damaged pack. unnoticed means that a new one may too.
 	excused := map[string]bool{}
 	unnoticed := false
+	leaders := []*Summary{nil, new(Summary), new(Summary)}
 	tolerate := func(err error) {
 		if err != nil && !errors.Is(err, errOutage) && !errors.Is(err, ErrDamaged) {
 			w.t.Fatal(err)
@@ -288,6 +374,7 @@ func runRandomOperations(w *world) {
 		for range w.random.IntN(6) {
 			w.change()
 		}
+		w.summary = leaders[w.random.IntN(len(leaders))]
 		switch w.random.IntN(10) {
 		case 0, 1, 2:
 			w.backUp()

@@ -39,6 +39,19 @@ const (
 
 func (p part) number() int { return int(p.position &^ (lastPart | sparsePart)) }
 
+// partsOf returns the records of a file.
+func partsOf(stamp capture.Stamp, sparse bool, chunks []chunk) []part {
+	parts := make([]part, len(chunks))
+	for i, c := range chunks {
+		parts[i] = part{stamp: stamp, id: c.id, position: uint32(i)}
+		if sparse {
+			parts[i].position |= sparsePart
+		}
+	}
+	parts[len(parts)-1].position |= lastPart
+	return parts
+}
+
 // table lists the chunks in a pack, and the files that a backup read while it wrote the pack. It is written after the
 // pack has been read back, and is all that a later backup needs in order to use the pack.
 type table struct {

@@ -3,6 +3,7 @@ package packs
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,6 +37,15 @@ type bucket struct {
 	mu             sync.Mutex
 	objects        map[string][]byte
 	received, sent int
+	// refuse, if set, may fail a request for an object.
+	refuse func(method, name string) error
+}
+
+func (b *bucket) refusal(method, name string) error {
+	if b.refuse == nil {
+		return nil
+	}
+	return b.refuse(method, name)
 }
 
 // names returns the sorted names of the objects that contain a text.
@@ -81,6 +91,9 @@ func (c connection) Put(_ context.Context, name string, r io.Reader) error {
 		return err
 	}
 	return c.do(func() error {
+		if err := c.refusal("put", name); err != nil {
+			return err
+		}
 		c.objects[name] = content
 		c.received += len(content)
 		return nil
@@ -93,6 +106,9 @@ func (c connection) Get(ctx context.Context, name string) (io.ReadCloser, error)
 
 func (c connection) GetRange(_ context.Context, name string, offset, length int64) (r io.ReadCloser, _ error) {
 	err := c.do(func() error {
+		if err := c.refusal("get", name); err != nil {
+			return err
+		}
 		content, found := c.objects[name]
 		if !found {
 			return fs.ErrNotExist
@@ -157,9 +173,13 @@ type world struct {
 	key     clusterbackup.Key
 	volume  map[string]file
 	backups []backup
+	// summary is nil unless the leader keeps one.
+	summary *Summary
 	// started counts the attempts at a backup, and read the bytes of content that the last one got from the node.
 	started, read       int
 	chunkSize, packSize int
+	// settled is that of the last backup.
+	settled bool
 }
 
 func newWorld(t *testing.T, seed uint64) *world {
@@ -187,10 +207,12 @@ func (w *world) connect(before func() error) *Repository {
 		before = func() error { return nil }
 	}
 	return &Repository{
-		Target:       connection{bucket: w.bucket, before: before},
-		Root:         "root",
-		Series:       "volumes/shop/data",
-		CheckPresent: func(context.Context) error { return before() },
+		Target:        connection{bucket: w.bucket, before: before},
+		Root:          "root",
+		Series:        "volumes/shop/data",
+		CheckPresent:  func(context.Context) error { return before() },
+		CheckReadable: func(context.Context) error { return cmp.Or(before(), w.refusal("get", "marker")) },
+		Summary:       w.summary,
 		NeedsClaim: func(_ context.Context, name string) (bool, error) {
 			return len(w.names(name+".json")) > 0, nil
 		},
@@ -266,6 +288,7 @@ func (w *world) store(r *Repository, archive func([]capture.Stamp) io.Reader) er
 		return err
 	}
 	must(w.t, sealed.Close())
+	w.settled = writer.Settled()
 	if err := r.Target.Put(ctx, "root/"+b.index, &index); err != nil {
 		return err
 	}

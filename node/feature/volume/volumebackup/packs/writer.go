@@ -12,6 +12,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -24,6 +25,9 @@ const (
 	maxRecent = 1 << 16
 	// A pack is small below this fraction of a full one. Small packs are merged once a backup has more than maxSmall.
 	smallFraction, maxSmall = 128, 64
+	// maxPackAge finishes a pack that fills slowly, or not at all while the node sends another volume. A target removes
+	// an upload that has been idle for a day.
+	maxPackAge = 6 * time.Hour
 )
 
 // ErrRetired means that a backup cannot be completed, because another master has retired one of its packs.
@@ -55,6 +59,8 @@ type Writer struct {
 	recent map[chunkID]chunk
 	// unstamped means that a file with content had no stamp.
 	unstamped bool
+	// last has the parts of the file that was just read. The next entry shows whether its stamp is valid.
+	last []part
 
 	frames *framer
 	// open is the pack that receives new chunks, or nil. finishing completes the one before it meanwhile.
@@ -114,7 +120,7 @@ func (w *Writer) Store(ctx context.Context, archive io.Reader, index io.Writer, 
 	}
 	w.finishing, ctx = errgroup.WithContext(ctx)
 	w.finishing.SetLimit(1)
-	err = w.addAll(ctx, bufio.NewReaderSize(archive, 64<<10), lines, progress)
+	err = w.addAll(ctx, bufio.NewReaderSize(agingReader{w, ctx, archive}, 64<<10), lines, progress)
 	if err == nil {
 		w.finishPack(ctx)
 	} else if w.open != nil {
@@ -130,14 +136,48 @@ func (w *Writer) Store(ctx context.Context, archive io.Reader, index io.Writer, 
 	return lines.close(w.stored.packs)
 }
 
+// agingReader finishes the open pack of a Writer when it reaches maxPackAge during a Read. Store does not use the pack then.
+type agingReader struct {
+	w   *Writer
+	ctx context.Context
+	in  io.Reader
+}
+
+func (r agingReader) Read(b []byte) (int, error) {
+	if r.w.open != nil && time.Since(r.w.open.started) >= maxPackAge {
+		r.w.finishPack(r.ctx)
+	}
+	if r.w.open == nil {
+		return r.in.Read(b)
+	}
+	finished := make(chan struct{})
+	timer := time.AfterFunc(maxPackAge-time.Since(r.w.open.started), func() {
+		defer close(finished)
+		r.w.finishPack(r.ctx)
+	})
+	n, err := r.in.Read(b)
+	if !timer.Stop() {
+		<-finished
+	}
+	return n, err
+}
+
 func (w *Writer) addAll(ctx context.Context, in io.Reader, lines *indexWriter, progress func(int64)) error {
 	archive := tarstream.NewReader(in)
 	for ctx.Err() == nil {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
-			_, err = io.Copy(io.Discard, in) // the sender may still report a failure
-			return err
+			if _, err := io.Copy(io.Discard, in); err != nil { // the sender may still report a failure
+				return err
+			}
+			return w.rememberLast(ctx)
 		} else if err != nil {
+			return err
+		}
+		if h.Typeflag == tarstream.TypeLabel && h.Name == tarstream.TornLabel {
+			w.last = nil
+		}
+		if err := w.rememberLast(ctx); err != nil {
 			return err
 		}
 		if !belongsInIndex(h) {
@@ -159,7 +199,7 @@ func (w *Writer) addAll(ctx context.Context, in io.Reader, lines *indexWriter, p
 	return context.Cause(ctx)
 }
 
-// belongsInIndex is false for the label and the list of deletions, with which a capture's archive may end.
+// belongsInIndex is false for labels, and for the list of deletions with which a capture's archive may end.
 func belongsInIndex(h *tar.Header) bool {
 	isList := h.Size > 0 && tarstream.RevisionOf(h).Deleted
 	return h.Typeflag != tarstream.TypeLabel && !isList
@@ -197,7 +237,8 @@ func (w *Writer) addFile(ctx context.Context, e *entry, h *tar.Header, content i
 		w.unstamped = true
 		return nil
 	}
-	return w.rememberFile(ctx, c.Stamp, sparse, chunks)
+	w.last = partsOf(c.Stamp, sparse, chunks)
+	return nil
 }
 
 // addOmitted completes the entry of a file whose stamp is in Stamps.
@@ -257,24 +298,19 @@ func (w *Writer) addChunk(ctx context.Context, data []byte) (chunk, error) {
 	return c, err
 }
 
-// rememberFile records the chunks of a file in the table of the open pack, so that later backups need not read it.
-func (w *Writer) rememberFile(ctx context.Context, stamp capture.Stamp, sparse bool, chunks []chunk) error {
+// rememberLast records the chunks of the last file in the table of the open pack, so that later backups need not read it.
+func (w *Writer) rememberLast(ctx context.Context) error {
+	if len(w.last) == 0 {
+		return nil
+	}
 	// A full pack still takes the record of its last file, which then survives an interruption together with the pack.
 	if w.open == nil || len(w.open.parts) >= maxRecords {
 		if err := w.makeRoom(ctx); err != nil {
 			return err
 		}
 	}
-	for i, c := range chunks {
-		p := part{stamp: stamp, id: c.id, position: uint32(i)}
-		if sparse {
-			p.position |= sparsePart
-		}
-		if i == len(chunks)-1 {
-			p.position |= lastPart
-		}
-		w.open.parts = append(w.open.parts, p)
-	}
+	w.open.parts = append(w.open.parts, w.last...)
+	w.last = nil
 	return nil
 }
 
@@ -309,8 +345,11 @@ func (w *Writer) finishPack(ctx context.Context) {
 	})
 }
 
-// Settled reports whether every file with content had a stamp, so that none can change without a trace.
-func (w *Writer) Settled() bool { return !w.unstamped }
+// Settled reports whether another backup of the unchanged volume would be the same. That is not so if a file had no stamp
+// and can therefore change without a trace, or if the next backup would release a wasteful pack.
+func (w *Writer) Settled() bool {
+	return !w.unstamped && !slices.ContainsFunc(w.claim(), func(p claimed) bool { return p.wasteful })
+}
 
 // Bytes returns the size of the packs that the backup needs, and of those among them that Store has uploaded.
 func (w *Writer) Bytes() (needed, added int64) {

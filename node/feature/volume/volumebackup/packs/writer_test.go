@@ -6,14 +6,16 @@ import (
 	"encoding/hex"
 	"errors"
 	"io"
-	"io/fs"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/feature/volume/capture"
+	"piccolo.io/piccolo/node/feature/volume/tarstream"
 )
 
 func TestBackupCostsWhatHasChanged(t *testing.T) {
@@ -145,10 +147,112 @@ func deleted(name string) tar.Header {
 	return tar.Header{Name: name, PAXRecords: map[string]string{"comment": "piccolo-revision deleted=true replaces=-1"}}
 }
 
+func link(name, to string) tar.Header {
+	return tar.Header{Typeflag: tar.TypeLink, Name: name, Linkname: to}
+}
+
+func TestOnlyLinksThatLoseTheirTargetTakeMemory(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	must(t, w.store(w.connect(nil), entries(t,
+		tar.Header{Name: "./"}, tar.Header{Name: "./a/"}, tar.Header{Name: "./a/one", Uname: "1"}, tar.Header{Name: "./a/two", Uname: "2"},
+		tar.Header{Name: "./b/"}, link("./b/one", "./a/one"), tar.Header{Name: "./c/"}, link("./c/two", "./a/two"),
+		tar.Header{Name: "./"}, tar.Header{Name: "./log", Uname: "new"},
+	)))
+	for top, want := range map[string]int{".": 0, "./a": 0, "./b": 1} {
+		if l, err := w.open(w.newest()).traceLinks(top); err != nil || len(l.origins) != want {
+			t.Errorf("a walk of %s traces %v, %v; want %d entries", top, l.origins, err, want)
+		}
+	}
+	if got, err := w.restore(w.newest(), "b"); err != nil || !maps.Equal(got, map[string]string{"./b/one": "1"}) {
+		t.Errorf("b restores to %q, %v", got, err)
+	}
+}
+
+func TestDamagedFilesCanBeLeftOut(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.chunkSize, w.packSize = 8, 1
+	must(t, w.store(w.connect(nil), entries(t, tar.Header{Name: "./"}, tar.Header{Name: "./a", Uname: "intact"})))
+	firstPacks := w.packs()
+	files := []tar.Header{
+		{Name: "./"}, {Name: "./a", Uname: "intact"}, {Name: "./b", Uname: "three chunks, all lost"}, link("./c", "./b"),
+		{Name: "./d", Uname: "intact"},
+	}
+	must(t, w.store(w.connect(nil), entries(t, files...)))
+	for _, pack := range w.packs() {
+		if !slices.Contains(firstPacks, pack) {
+			delete(w.objects, pack)
+		}
+	}
+	if _, err := w.restore(w.newest(), ""); !errors.Is(err, ErrFileDamaged) {
+		t.Errorf("got %v, want ErrFileDamaged", err)
+	}
+
+	x := w.open(w.newest())
+	dropped, err := x.DropDamaged(t.Context(), io.Discard)
+	var out bytes.Buffer
+	must(t, err, x.WriteTar(t.Context(), &out, ""))
+	var got []string
+	archive := tar.NewReader(&out)
+	for h, err := archive.Next(); err == nil; h, err = archive.Next() {
+		content, _ := io.ReadAll(archive)
+		got = append(got, h.Name+string(content))
+	}
+	if !slices.Equal(dropped, []string{"b", "c"}) || !slices.Equal(got, []string{"./", "./aintact", "./dintact"}) {
+		t.Errorf("left out %q, and restored %q", dropped, got)
+	}
+}
+
+func TestStampOfATornFileIsForgotten(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.write("./db", "as it was")
+	torn := tar.Header{Name: "./db", Uname: "as it is?", PAXRecords: map[string]string{}}
+	tarstream.Content{Stamp: w.volume["./db"].stamp}.AddTo(&torn)
+	label := tar.Header{Format: tar.FormatGNU, Typeflag: tarstream.TypeLabel, Name: tarstream.TornLabel}
+	must(t, w.store(w.connect(nil), entries(t, tar.Header{Name: "./"}, torn, label)))
+	w.backUp() // the disk was rolled back
+	w.wantRestores(w.newest())
+}
+
+func TestBackupWithAWastefulPackIsNotSettled(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.fill(4, 1000)
+	w.backUp()
+	maps.DeleteFunc(w.volume, func(name string, _ file) bool { return name != "./album/photo-000" })
+	for _, want := range []bool{false, true} {
+		if w.backUp(); w.settled != want {
+			t.Errorf("Settled() = %t, want %t", w.settled, want)
+		}
+	}
+}
+
+// The node may send another volume for days.
+func TestPackDoesNotStayOpenWhileNothingArrives(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		w.fill(2, 1000)
+		whole, _ := io.ReadAll(w.archive(nil))
+		in, out := io.Pipe()
+		go func() {
+			_, _ = out.Write(whole[:len(whole)-tarstream.Block])
+			time.Sleep(23 * time.Hour)
+			if len(w.packs()) != 1 {
+				t.Error("the pack is still being uploaded")
+			}
+			_, _ = out.Write(whole[len(whole)-tarstream.Block:])
+			_ = out.Close()
+		}()
+		must(t, w.store(w.connect(nil), func([]capture.Stamp) io.Reader { return in }))
+		w.wantRestores(w.newest())
+	})
+}
+
 func TestWalkListsTheFinalState(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	link := func(name, to string) tar.Header { return tar.Header{Typeflag: tar.TypeLink, Name: name, Linkname: to} }
 	must(t, w.store(w.connect(nil), entries(t,
 		tar.Header{Name: "./"}, tar.Header{Name: "./a/"}, tar.Header{Name: "./a/db", Uname: "old"},
 		tar.Header{Name: "./a/gone", Uname: "shared"}, tar.Header{Name: "./a.txt"},
@@ -156,19 +260,12 @@ func TestWalkListsTheFinalState(t *testing.T) {
 		tar.Header{Name: "./"}, tar.Header{Name: "./a/"}, deleted("./a/gone"),
 		tar.Header{Name: "./a/db", Uname: "new"}, tar.Header{Name: "./a/wal", Uname: "log"},
 	)))
-	list := func(path, skip string) (names []string) {
-		must(t, w.open(w.newest()).Walk(path, func(h *tar.Header) error {
-			if names = append(names, h.Name+h.Linkname); h.Name == skip {
-				return fs.SkipDir
-			}
-			return nil
-		}))
-		return names
-	}
-	if got, want := list("", ""), strings.Fields("./ ./a/ ./a/db ./a/wal ./a.txt ./b/ ./b/one ./c./b/one"); !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	if got, want := list("a", "./a/"), []string{"./a/"}; !slices.Equal(got, want) {
+	var got []string
+	must(t, w.open(w.newest()).Walk("", func(h *tar.Header) error {
+		got = append(got, h.Name+h.Linkname)
+		return nil
+	}))
+	if want := strings.Fields("./ ./a/ ./a/db ./a/wal ./a.txt ./b/ ./b/one ./c./b/one"); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	for path, want := range map[string]map[string]string{"a": {"./a/db": "new", "./a/wal": "log"}, "c": {"./c": "shared"}} {
