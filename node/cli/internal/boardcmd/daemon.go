@@ -75,6 +75,7 @@ func (a *Commands) DaemonCommands() []kit.Command {
 		Usage:  "read, replace or remove a volume's files (started by the daemon)",
 		Help:   "JOB is JSON.",
 		Local: func(c *ucli.Context) error {
+			transfer.LimitGarbage()
 			return transfer.Main(c.Context, c.Args().First(), a.Streams.In, a.Streams.Out, a.Streams.Err)
 		},
 	}, {

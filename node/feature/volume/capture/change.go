@@ -48,6 +48,17 @@ type Change struct {
 // zero value identifies nothing.
 type Stamp [12]byte
 
+// ReadStamps reads stamps that follow each other without a separator, and take size bytes.
+func ReadStamps(in io.Reader, size int64) ([]Stamp, error) {
+	stamps := make([]Stamp, size/int64(len(Stamp{})))
+	for i := range stamps {
+		if _, err := io.ReadFull(in, stamps[i][:]); err != nil {
+			return nil, err
+		}
+	}
+	return stamps, nil
+}
+
 // Extent is a part of a file that is not a hole.
 type Extent struct{ Offset, Length int64 }
 

@@ -244,7 +244,7 @@ type fileSystem uint32
 
 const (
 	unknownFileSystem fileSystem = 0
-	zfsMagic                     = 0x2fc12fc1
+	zfsMagic          fileSystem = 0x2fc12fc1
 )
 
 func fileSystemOf(f *os.File) fileSystem {

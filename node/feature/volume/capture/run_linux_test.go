@@ -146,6 +146,21 @@ func TestFileSystemsWithoutAChangeTimeGiveNoStamps(t *testing.T) {
 	}
 }
 
+func TestListingKeepsItsEntriesInFewBytes(t *testing.T) {
+	entries := []entry{
+		newEntry("a"), {name: "album", first: 7, sent: outdated, size: NoContent, children: new(listing)},
+		{name: "album.db", first: 8, sent: 9, size: 1 << 40}, {name: "b", first: 10, size: NoContent, children: new(listing)},
+	}
+	for i := range 1000 {
+		entries = append(entries, entry{name: fmt.Sprintf("img_%04d.jpg", i), first: ^stamp(i), sent: ^stamp(i), size: 4e6})
+	}
+	var l listing
+	l.pack(entries, nil)
+	if !slices.Equal(l.unpack(), entries) || len(l.packed) > 21*len(entries) {
+		t.Errorf("%d entries take %d bytes, and begin with %+v", len(entries), len(l.packed), l.unpack()[:5])
+	}
+}
+
 func TestAlwaysPauseTakesWhatAStopWrites(t *testing.T) {
 	r := newRig(t, t.TempDir())
 	r.write("0/old", "a")

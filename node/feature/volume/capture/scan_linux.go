@@ -39,8 +39,8 @@ type entry struct {
 	first, sent stamp
 	// size is that of the content that the sink has, or NoContent.
 	size int64
-	// children is sorted by name. It is nil unless the entry is a directory.
-	children *[]entry
+	// children is nil unless the entry is a directory.
+	children *listing
 }
 
 func newEntry(name string) entry { return entry{name: name, size: NoContent} }
@@ -80,7 +80,8 @@ type scan struct {
 	*run
 	*volume
 	*findings
-	mode mode
+	mode       mode
+	packBuffer []byte
 }
 
 // directory is an open directory above the file that a scan visits. Files are opened relative to it, so that a
@@ -190,7 +191,7 @@ func (s *scan) timeToSettle(st *unix.Stat_t) time.Duration {
 
 func (s *scan) visitDirectory(parent *directory, e *entry, wanted bool) error {
 	if e.children == nil {
-		e.children = new([]entry)
+		e.children = new(listing)
 	}
 	f, err := parent.open(e, unix.O_RDONLY|unix.O_DIRECTORY)
 	if err != nil {
@@ -212,26 +213,28 @@ func (s *scan) visitDirectory(parent *directory, e *entry, wanted bool) error {
 	}
 	slices.Sort(names)
 	names = slices.Compact(names) // a rename can list a name twice
-	if err := s.updateChildren(d, names); err != nil {
+	children, err := s.updateChildren(d, names)
+	if err != nil {
 		return err
 	}
-	for i := range *e.children {
-		if err := s.visit(d, &(*e.children)[i]); err != nil {
+	for i := range children {
+		if err := s.visit(d, &children[i]); err != nil {
 			return err
 		}
 	}
+	s.packBuffer = e.children.pack(children, s.packBuffer)
 	return nil
 }
 
-// updateChildren makes the entries of a directory match its sorted names.
-func (s *scan) updateChildren(d *directory, names []string) error {
-	old := *d.entry.children
+// updateChildren returns the entries of a directory, changed to match its sorted names if the mode allows.
+func (s *scan) updateChildren(d *directory, names []string) ([]entry, error) {
+	old := d.entry.children.unpack()
 	if slices.EqualFunc(old, names, func(e entry, name string) bool { return e.name == name }) {
-		return nil
+		return old, nil
 	}
 	s.difference = true
 	if s.mode == sendNothing {
-		return nil
+		return old, nil
 	}
 	children := make([]entry, len(names))
 	for i, name := range names {
@@ -241,11 +244,10 @@ func (s *scan) updateChildren(d *directory, names []string) error {
 		if i, exists := slices.BinarySearch(names, e.name); exists {
 			children[i] = e
 		} else if err := s.forget(d, &e); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	*d.entry.children = children
-	return nil
+	return children, nil
 }
 
 // forget deletes a file from the sink. Its name then counts as new.
@@ -273,7 +275,7 @@ func (s *scan) deleteTree(path string, e *entry) error {
 	c := Change{Name: path, Deleted: true, Mode: unix.S_IFREG}
 	if e.children != nil {
 		c.Mode = unix.S_IFDIR
-		for _, child := range *e.children {
+		for _, child := range e.children.unpack() {
 			if err := s.deleteTree(path+"/"+child.name, &child); err != nil {
 				return err
 			}

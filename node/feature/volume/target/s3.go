@@ -48,6 +48,8 @@ type bucket struct {
 	client *http.Client
 	// versioned is set once a deletion has only hidden its object.
 	versioned atomic.Bool
+	// spare is the buffer of an upload that has ended.
+	spare atomic.Pointer[bytes.Buffer]
 }
 
 func newBucket(c Config, u *url.URL) (Target, error) {
@@ -231,16 +233,29 @@ func (b *bucket) call(ctx context.Context, method, name string, query url.Values
 	return b.retry(ctx, func() error { return b.callOnce(ctx, method, name, query, body, into) })
 }
 
-// readPart reads until part has the given size or r ends. Unlike io.ReadFull, it reports a truncated source as an
+// BuffersUploads reports whether each upload to a target takes several megabytes of memory.
+func BuffersUploads(t Target) bool {
+	_, isS3 := t.(*bucket)
+	return isS3
+}
+
+// readPart reads until part has partSize bytes or r ends. Unlike io.ReadFull, it reports a truncated source as an
 // error.
-func readPart(part *bytes.Buffer, r io.Reader, size int) (last bool, err error) {
+func (b *bucket) readPart(part *bytes.Buffer, r io.Reader) (last bool, _ error) {
+	const small = 64 << 10
 	part.Reset()
-	n, err := part.ReadFrom(io.LimitReader(r, 64<<10))
-	if n == 64<<10 && err == nil { // small objects need no large buffer
-		part.Grow(size - part.Len() + bytes.MinRead)
-		_, err = part.ReadFrom(io.LimitReader(r, int64(size)-n))
+	if n, err := part.ReadFrom(io.LimitReader(r, small)); n < small || err != nil { // it needs no large buffer
+		return true, err
 	}
-	return part.Len() < size, err
+	if part.Cap() < partSize {
+		large := cmp.Or(b.spare.Swap(nil), new(bytes.Buffer))
+		large.Reset()
+		large.Grow(partSize + bytes.MinRead)
+		large.Write(part.Bytes())
+		*part = *large
+	}
+	_, err := part.ReadFrom(io.LimitReader(r, partSize-small))
+	return part.Len() < partSize, err
 }
 
 func (b *bucket) Put(ctx context.Context, name string, r io.Reader) error {
@@ -248,7 +263,7 @@ func (b *bucket) Put(ctx context.Context, name string, r io.Reader) error {
 		return err
 	}
 	var part bytes.Buffer
-	last, err := readPart(&part, r, partSize)
+	last, err := b.readPart(&part, r)
 	if err == nil && last {
 		err = b.call(ctx, http.MethodPut, name, nil, part.Bytes(), nil)
 	} else if err == nil {
@@ -256,6 +271,9 @@ func (b *bucket) Put(ctx context.Context, name string, r io.Reader) error {
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
+	}
+	if part.Cap() >= partSize {
+		b.spare.Store(&part)
 	}
 	return nil
 }
@@ -296,7 +314,7 @@ func (b *bucket) putParts(ctx context.Context, name string, part *bytes.Buffer, 
 			return err
 		}
 		list.Part = append(list.Part, uploaded{n, fmt.Sprintf("%.128s", header.Get("ETag"))})
-		if _, err := readPart(part, r, partSize); err != nil {
+		if _, err := b.readPart(part, r); err != nil {
 			return err
 		}
 	}

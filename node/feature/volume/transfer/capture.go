@@ -1,7 +1,6 @@
 package transfer
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"io"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/feature"
-	"piccolo.io/piccolo/node/feature/volume/capture"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -21,8 +19,8 @@ const CaptureFormat = 6
 type captureJob struct {
 	Places      []Place `json:"places,omitempty"`
 	AlwaysPause bool    `json:"always_pause,omitempty"`
-	// Known is set for an incremental capture. It has the number of each place's stamps, with which the input begins.
-	Known []int `json:"known,omitempty"`
+	// Known is set for an incremental capture. It has the bytes of each place's stamps, with which the input begins.
+	Known []int64 `json:"known,omitempty"`
 	// Scratch lists the directories that may hold the local copy. The node sets it.
 	Scratch []string `json:"scratch,omitempty"`
 	// Freezers has the control files of the cgroups to thaw.
@@ -34,9 +32,9 @@ type CaptureOptions struct {
 	// Places must be on one node. Archives has a writer for each.
 	Places   []Place
 	Archives []io.Writer
-	// Known, if set, has capture.Volume.Known for each place. The archives then omit content, as package tarstream
-	// describes.
-	Known [][]capture.Stamp
+	// Known, if set, has capture.Volume.Known for each place, for capture.ReadStamps. The archives then omit content, as
+	// package tarstream describes.
+	Known []*io.SectionReader
 	// Record is that of Options.
 	Record bool
 	// App is the app whose health checks are suspended during a pause, because they may depend on a paused service.
@@ -68,8 +66,10 @@ func Capture(ctx context.Context, h *feature.Host, node topology.Node, o Capture
 		Capture: captureJob{Places: o.Places, AlwaysPause: o.Stop != nil},
 	}
 	for _, stamps := range o.Known {
-		j.Capture.Known = append(j.Capture.Known, len(stamps))
+		j.Capture.Known = append(j.Capture.Known, stamps.Size())
 	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	s, err := h.Open(ctx, node.ID, streamName, j)
 	if err != nil {
 		return c, err
@@ -77,7 +77,11 @@ func Capture(ctx context.Context, h *feature.Host, node topology.Node, o Capture
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	defer s.Close()
-	sending.Go(func() { sendStamps(s, o.Known) }) // the node may refuse the job before it has read them
+	sending.Go(func() { // the node may refuse the job before it has read them
+		if err := sendStamps(s, o.Known); err != nil {
+			cancel(err)
+		}
+	})
 	p := &servicePause{host: h, CaptureOptions: o}
 	defer p.end()
 
@@ -100,21 +104,22 @@ func Capture(ctx context.Context, h *feature.Host, node topology.Node, o Capture
 	return c, causeIfFailed(ctx, err)
 }
 
-// sendStamps writes the input of an incremental capture. If that fails, so does reading the capture's output.
-func sendStamps(out io.Writer, known [][]capture.Stamp) {
-	buffered := bufio.NewWriterSize(out, maxFrame)
+// sendStamps writes the input of an incremental capture. It returns only the errors of known. If a write fails, so does
+// reading the capture's output.
+func sendStamps(out io.Writer, known []*io.SectionReader) error {
 	for _, stamps := range known {
-		for i := range stamps {
-			_, _ = buffered.Write(stamps[i][:])
+		in := &source{Reader: stamps}
+		if _, err := io.Copy(out, in); err != nil {
+			return in.failed()
 		}
 	}
-	_ = buffered.Flush()
+	return nil
 }
 
 // stampBytes returns the size of what sendStamps writes.
 func (j captureJob) stampBytes() (total int64) {
-	for _, count := range j.Known {
-		total += int64(count) * int64(len(capture.Stamp{}))
+	for _, size := range j.Known {
+		total += size
 	}
 	return total
 }

@@ -93,13 +93,11 @@ func (j job) capture(ctx context.Context, in io.Reader, out io.Writer) error {
 }
 
 // readStamps is the inverse of sendStamps.
-func readStamps(in io.Reader, counts []int) (known [][]capture.Stamp, _ error) {
-	for _, count := range counts {
-		stamps := make([]capture.Stamp, count)
-		for i := range stamps {
-			if _, err := io.ReadFull(in, stamps[i][:]); err != nil {
-				return nil, err
-			}
+func readStamps(in io.Reader, sizes []int64) (known [][]capture.Stamp, _ error) {
+	for _, size := range sizes {
+		stamps, err := capture.ReadStamps(in, size)
+		if err != nil {
+			return nil, err
 		}
 		known = append(known, stamps)
 	}

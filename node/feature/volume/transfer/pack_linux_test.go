@@ -76,6 +76,7 @@ func throughPacks(t *testing.T, archive []byte) []byte {
 	r := &packs.Repository{Target: dir, Series: "data", CheckPresent: present, CheckReadable: present}
 	w, err := r.Begin(ctx, packs.Options{Recipient: key.Recipient(), Check: CheckEntry})
 	must(t, err)
+	defer w.Close()
 	var index, restored bytes.Buffer
 	must(t, w.Store(ctx, bytes.NewReader(archive), &index, func(int64) {}))
 	// A leader of 1.0 takes the index for the archive.

@@ -96,11 +96,16 @@ func (s *Service) describeImages(u *upload) {
 
 func (s *Service) putImages(ctx context.Context, st *Store, u *upload) error {
 	uploads := []*upload{u}
+	defer closeWriters(uploads)
 	if err := s.beginPacks(ctx, st, uploads); err != nil {
 		return err
 	}
-	known := u.writer.Stamps()
-	err := storeArchives(ctx, st, uploads, nil, func(out []io.Writer) error { return s.writeBlobs(u, known, out[0]) })
+	stamps := u.writer.Stamps()
+	known, err := capture.ReadStamps(stamps, stamps.Size())
+	if err != nil {
+		return err
+	}
+	err = storeArchives(ctx, st, uploads, nil, func(out []io.Writer) error { return s.writeBlobs(u, known, out[0]) })
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,8 @@ import (
 	"archive/tar"
 	"bytes"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/clusterbackup"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/scratch"
 	"piccolo.io/piccolo/node/feature/volume/target"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup/packs"
@@ -27,6 +30,7 @@ func (s *Store) repository(dir string) *packs.Repository {
 		Target:        s.target,
 		Root:          s.root,
 		Series:        dir,
+		Scratch:       s.scratch,
 		CheckPresent:  s.checkPresent,
 		CheckReadable: s.checkReadable,
 		NeedsClaim:    func(ctx context.Context, name string) (bool, error) { return s.mayBeIndex(ctx, dir, name) },
@@ -73,6 +77,16 @@ func (s *Service) beginPacks(ctx context.Context, st *Store, uploads []*upload) 
 	return nil
 }
 
+// closeWriters undoes beginPacks.
+func closeWriters(uploads []*upload) {
+	for _, u := range uploads {
+		if u.writer != nil {
+			u.writer.Close()
+			u.writer = nil
+		}
+	}
+}
+
 // storeArchives calls fill with the writers in open and one for each upload. It uploads the packs and the index for the
 // tar archive that each receives. All are open at once, because each archive ends with what the one pause has taken.
 func storeArchives(
@@ -90,12 +104,26 @@ func storeArchives(
 		op.Report(ctx, progress)
 	}
 
-	u.made.Name = nameOf(u.into, u.made.Number, u.made.Time, volumeSuffix)
-	u.stored, err = st.upload(ctx, u.made.Name, nil, st.sealed(func(index io.Writer) error {
+	// The index is uploaded last, because a target removes an upload that has been idle for a day.
+	index := scratch.Buffer{Dir: st.scratch}
+	defer index.Close()
+	sum := sha256.New()
+	store := st.sealed(func(index io.Writer) error {
 		return Pipe(
 			func(archive io.Writer) error { return storeArchives(ctx, st, uploads[1:], append(open, archive), fill) },
 			func(archive io.Reader) error { return u.writer.Store(ctx, archive, index, advance) })
-	}))
+	})
+	if err := store(io.MultiWriter(&index, sum)); err != nil {
+		return err
+	}
+	u.made.Name = nameOf(u.into, u.made.Number, u.made.Time, volumeSuffix)
+	u.stored, err = st.upload(ctx, u.made.Name, nil, func(w io.Writer) error {
+		_, err := io.Copy(w, index.Reader())
+		return err
+	})
+	if err == nil && u.stored.SHA256 != hex.EncodeToString(sum.Sum(nil)) {
+		return errors.New("its index changed on the leader's disk")
+	}
 	return err
 }
 
@@ -111,7 +139,6 @@ func publish(ctx context.Context, st *Store, uploads []*upload) error {
 		if u.writer.Settled() && u.meta[metaChanged] == "" {
 			u.meta[metaSettled] = "true"
 		}
-		u.writer = nil
 	}
 	return signIndexes(ctx, st, uploads)
 }

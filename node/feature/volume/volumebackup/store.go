@@ -62,6 +62,8 @@ type Store struct {
 	identity  *pki.Identity
 	// oldCA, if not nil, replaces the cluster's CA for verifying manifests.
 	oldCA *x509.Certificate
+	// scratch is the directory for temporary files. It may be empty.
+	scratch string
 }
 
 // NewStore returns the directory root of a target. It encrypts to the public key recipient, and signs as identity.

@@ -194,6 +194,7 @@ func (s *Service) connect(ctx context.Context, r record) (*Store, error) {
 			WithHint("run `piccolo backup key recovery.key` to create one, and keep the file in a safe place")
 	}
 	st := &Store{root: rootOf(known.Fingerprint), recipient: known.Key.Recipient, identity: s.h.Identity}
+	st.scratch = s.h.Node.DataDir
 	r.Config.Now = s.h.Now
 	if r.Node == "" {
 		st.target, err = target.Open(ctx, r.Config)

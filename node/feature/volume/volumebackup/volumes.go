@@ -26,6 +26,7 @@ func (s *Service) putVolumes(ctx context.Context, st *Store, uploads, unchanged 
 	if node.Format < transfer.CaptureFormat {
 		read = s.exportUnpaused
 	}
+	defer closeWriters(uploads)
 	if err := s.beginPacks(ctx, st, uploads); err != nil {
 		return err
 	}

@@ -269,7 +269,7 @@ func (e entry) chunks() (chunks []chunk, _ error) {
 			offset, length := p.pair(rest, ":")
 			decoded, err := hex.DecodeString(id)
 			p.err = cmp.Or(p.err, err)
-			c = chunk{pack: uint32(p.number(pack, 10)), offset: uint32(offset), length: uint32(length)}
+			c.location = location{pack: uint32(p.number(pack, 10)), offset: uint32(offset), length: uint32(length)}
 			copy(c.id[:], decoded)
 		}
 		chunks = append(chunks, c)

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -19,13 +20,17 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/tarstream"
 )
 
-// maxEntry is the size of the largest chunk as a tar entry.
-const maxEntry = tarstream.Block + maxChunk
+const (
+	// maxEntry is the size of the largest chunk as a tar entry.
+	maxEntry = tarstream.Block + maxChunk
+	// maxFrame is the number of bytes that are compressed together.
+	maxFrame = 512 << 10
+)
 
 // newEncoder returns an encoder that uses one core and a few megabytes. It adds no checksums, because age has those.
 func newEncoder(out io.Writer) (*zstd.Encoder, error) {
 	return zstd.NewWriter(out, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-		zstd.WithWindowSize(512<<10), zstd.WithLowerEncoderMem(true), zstd.WithEncoderCRC(false))
+		zstd.WithWindowSize(maxFrame), zstd.WithLowerEncoderMem(true), zstd.WithEncoderCRC(false))
 }
 
 func newDecoder(in io.Reader) (*zstd.Decoder, error) {
@@ -33,13 +38,15 @@ func newDecoder(in io.Reader) (*zstd.Decoder, error) {
 		zstd.WithDecoderMaxMemory(2*maxEntry))
 }
 
-// framer compresses each chunk as a zstd frame of its own, which holds one tar entry. The frames of a pack together are
-// therefore an ordinary archive, and yet each can be read alone.
+// framer compresses each chunk as one tar entry, in zstd frames of its own. The frames of a pack together are therefore an
+// ordinary archive, and yet each chunk can be read alone.
 type framer struct {
 	encoder *zstd.Encoder
 	decoder *zstd.Decoder
 	// entry has room for a header before the chunk.
-	entry, frame []byte
+	entry []byte
+	// frame and decoded are reused for each frame.
+	frame, decoded []byte
 }
 
 func newFramer() (f *framer, err error) {
@@ -55,9 +62,7 @@ func newFramer() (f *framer, err error) {
 func (f *framer) read(content io.Reader, size int) ([]byte, error) {
 	length := tarstream.Block + size + tarstream.Padding(int64(size))
 	if cap(f.entry) < length {
-		capacity := min(2*length, maxEntry)
-		f.entry = make([]byte, capacity)
-		f.frame = make([]byte, f.encoder.MaxEncodedSize(capacity))
+		f.entry = make([]byte, min(2*length, maxEntry))
 	}
 	f.entry = f.entry[:length]
 	data := f.entry[tarstream.Block:]
@@ -66,39 +71,28 @@ func (f *framer) read(content io.Reader, size int) ([]byte, error) {
 	return data[:size], err
 }
 
-// compress returns the frame of the chunk that read has returned. It checks that the frame decodes, because the leader
-// cannot decrypt a pack later.
-func (f *framer) compress(id chunkID, size int) ([]byte, error) {
+// compress writes the frames of the chunk that read has returned. It checks that they decode, because the leader cannot
+// decrypt a pack later.
+func (f *framer) compress(out io.Writer, id chunkID, size int) (written int, err error) {
 	header := &tar.Header{Format: tar.FormatUSTAR, Name: hex.EncodeToString(id[:]), Mode: 0o600, Size: int64(size)}
 	if err := tar.NewWriter(bytes.NewBuffer(f.entry[:0])).WriteHeader(header); err != nil {
-		return nil, err
+		return 0, err
 	}
-	f.frame = f.encoder.EncodeAll(f.entry, f.frame[:0])
-
-	expected := &comparer{rest: f.entry}
-	err := f.decoder.Reset(bytes.NewReader(f.frame))
-	if err == nil {
-		_, err = f.decoder.WriteTo(expected)
+	for plain := range slices.Chunk(f.entry, maxFrame) {
+		f.frame = f.encoder.EncodeAll(plain, slices.Grow(f.frame[:0], f.encoder.MaxEncodedSize(len(plain))))
+		if f.decoded, err = f.decoder.DecodeAll(f.frame, f.decoded[:0]); err != nil || !bytes.Equal(f.decoded, plain) {
+			return written, errors.New("the data changed in the leader's memory while it was compressed")
+		}
+		if _, err := out.Write(f.frame); err != nil {
+			return written, err
+		}
+		written += len(f.frame)
 	}
-	if err != nil || len(expected.rest) > 0 {
-		return nil, errors.New("the data changed in the leader's memory while it was compressed")
-	}
-	return f.frame, nil
+	return written, nil
 }
 
 // end returns the frame with the end marker of a tar archive.
 func (f *framer) end() []byte { return f.encoder.EncodeAll(make([]byte, 2*tarstream.Block), nil) }
-
-// comparer accepts only the bytes in rest.
-type comparer struct{ rest []byte }
-
-func (c *comparer) Write(b []byte) (int, error) {
-	var equal bool
-	if c.rest, equal = bytes.CutPrefix(c.rest, b); !equal {
-		return 0, io.ErrShortWrite
-	}
-	return len(b), nil
-}
 
 // upload is a pack that is being streamed to the target.
 type upload struct {
@@ -106,26 +100,26 @@ type upload struct {
 	// number is its position in the writer's list, and length that of its frames so far.
 	number, length uint32
 	started        time.Time
-	// sealed leads through the hash and the pipe to the target, whose result arrives on done.
+	// sealed leads through the hash and the pipe to the target. When that has returned err, sent is closed.
 	sealed io.WriteCloser
 	hash   hash.Hash
 	pipe   *io.PipeWriter
-	done   chan error
+	sent   chan struct{}
+	err    error
 	// weighed is the weight of the table, which is discarded once the pack is finished.
 	weighed int64
 }
 
 func (r *Repository) startUpload(ctx context.Context, recipient string, number uint32) (*upload, error) {
 	in, out := io.Pipe()
-	u := &upload{number: number, started: time.Now(), hash: sha256.New(), pipe: out, done: make(chan error, 1)}
+	u := &upload{number: number, started: time.Now(), hash: sha256.New(), pipe: out, sent: make(chan struct{})}
 	u.name = packName(randomHex(packNameLength))
 	go func() {
-		err := r.Target.Put(ctx, r.packPath(u.name), in)
-		if err != nil {
-			err = fmt.Errorf("cannot upload a pack: %w", err)
+		defer close(u.sent)
+		if err := r.Target.Put(ctx, r.packPath(u.name), in); err != nil {
+			u.err = fmt.Errorf("cannot upload a pack: %w", err)
 		}
-		_ = in.CloseWithError(err)
-		u.done <- err
+		_ = in.CloseWithError(u.err)
 	}()
 	var err error
 	if u.sealed, err = clusterbackup.Encrypt(u, recipient); err != nil {
@@ -141,19 +135,20 @@ func (u *upload) Write(b []byte) (int, error) {
 	return u.pipe.Write(b)
 }
 
-// add appends the frame of a chunk.
-func (u *upload) add(id chunkID, frame []byte) (chunk, error) {
-	c := chunk{id: id, pack: u.number, offset: u.length, length: uint32(len(frame))}
+// add appends the frames of a chunk, which write provides.
+func (u *upload) add(id chunkID, write func(io.Writer) (int, error)) (chunk, error) {
+	length, err := write(u.sealed)
+	c := chunk{id, location{pack: u.number, offset: u.length, length: uint32(length)}}
 	u.chunks = append(u.chunks, c)
 	u.length += c.length
-	_, err := u.sealed.Write(frame)
 	return c, err
 }
 
 // abort discards the pack, and returns the error of the upload.
 func (u *upload) abort(cause error) error {
 	_ = u.pipe.CloseWithError(cause)
-	return cmp.Or(<-u.done, cause)
+	<-u.sent
+	return cmp.Or(u.err, cause)
 }
 
 // finishUpload completes a pack with the frame end, reads it back, and only then writes its table.
@@ -163,8 +158,8 @@ func (r *Repository) finishUpload(ctx context.Context, key secret, u *upload, en
 		return u.abort(err)
 	}
 	_ = u.pipe.Close()
-	if err := <-u.done; err != nil {
-		return err
+	if <-u.sent; u.err != nil {
+		return u.err
 	}
 	u.hash.Sum(u.sum[:0])
 	if err := r.verify(ctx, u.packInfo); errors.Is(err, ErrDamaged) {

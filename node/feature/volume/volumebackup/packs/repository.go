@@ -45,6 +45,8 @@ type Repository struct {
 	NeedsClaim func(ctx context.Context, name string) (bool, error)
 	// Summary is optional. It saves downloads if it outlasts the Repository.
 	Summary *Summary
+	// Scratch is a directory for the temporary files of a large volume. Without it, their content stays in memory.
+	Scratch string
 
 	// chunkSize and packSize replace the constants in tests.
 	chunkSize, packSize int
@@ -244,9 +246,14 @@ func (s secret) identifier() func(content []byte) chunkID {
 	}
 }
 
-// chunk is a piece of a file, and the zstd frame in a decrypted pack that holds it.
+// chunk is a piece of a file.
 type chunk struct {
 	id chunkID
+	location
+}
+
+// location is the range of a decrypted pack that has the zstd frames of a chunk.
+type location struct {
 	// pack is an index into a list of packs that belongs to the holder of the chunk.
 	pack, offset, length uint32
 }

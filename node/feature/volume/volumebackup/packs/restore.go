@@ -31,7 +31,7 @@ type step struct {
 	chunks []chunk
 
 	chunk chunk
-	// frame is nil if the chunk could not be read from the place that the index names.
+	// frame has the frames of the chunk. It is nil if they could not be read from the place that the index names.
 	frame []byte
 }
 
@@ -106,6 +106,7 @@ func (x *Index) eachContent(ctx context.Context, top string, visit func(*fileCon
 		a := &assembler{Index: x, ctx: ctx, windows: windows, decoder: decoder, identify: x.key.identifier()}
 		a.spare = x.newFetcher(ctx)
 		a.reported = map[packName]bool{}
+		defer a.close()
 		return a.visitAll(visit)
 	})
 	return running.Wait()
@@ -207,6 +208,12 @@ type assembler struct {
 	copies *catalog
 	// reported has the packs that were found damaged.
 	reported map[packName]bool
+}
+
+func (a *assembler) close() {
+	if a.copies != nil {
+		a.copies.close()
+	}
 }
 
 // next returns the next step, or io.EOF.
@@ -321,7 +328,7 @@ func (f *fileContent) advance() error {
 
 // decode returns the content in a frame, if that has the given ID. The result is valid until the next call.
 func (a *assembler) decode(frame []byte, id chunkID, size int) (data []byte, intact bool) {
-	entry, err := a.decoder.DecodeAll(frame, a.buffer[:0])
+	entry, err := a.decoder.DecodeAll(frame, slices.Grow(a.buffer[:0], size+2*tarstream.Block))
 	if err != nil || len(entry) < tarstream.Block+size {
 		return nil, false
 	}
@@ -347,12 +354,13 @@ func (a *assembler) salvage(c chunk, size int, file string) ([]byte, error) {
 	}
 
 	own := a.packs[c.pack]
-	first, _ := a.copies.find(c.id)
-	for _, other := range a.copies.chunks[first:] {
+	copies, _, err := a.copies.find(c.id)
+	if err != nil {
+		return nil, err
+	}
+	for _, other := range copies {
 		p := a.copies.packs[other.pack].packInfo
-		if other.id != c.id {
-			break
-		} else if p.name == own.name {
+		if p.name == own.name {
 			continue
 		}
 		if data, intact := try(p, other); intact {

@@ -35,6 +35,8 @@ type part struct {
 const (
 	lastPart   = 1 << 31
 	sparsePart = 1 << 30
+	// partFlags is their number.
+	partFlags = 2
 )
 
 func (p part) number() int { return int(p.position &^ (lastPart | sparsePart)) }
@@ -114,7 +116,7 @@ func decodeTable(name packName, number uint32, plain []byte) *table {
 	t.size = int64(binary.BigEndian.Uint64(b.Next(8)))
 	copy(t.sum[:], b.Next(len(t.sum)))
 	for left := nextUint32(); left > 0 && b.Len() >= chunkRecord; left-- {
-		c := chunk{pack: number}
+		c := chunk{location: location{pack: number}}
 		copy(c.id[:], b.Next(len(c.id)))
 		c.offset = nextUint32()
 		c.length = nextUint32()

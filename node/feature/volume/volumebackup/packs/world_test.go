@@ -281,10 +281,13 @@ func (w *world) store(r *Repository, archive func([]capture.Stamp) io.Reader) er
 	if err != nil {
 		return err
 	}
+	defer writer.Close()
+	known, err := capture.ReadStamps(writer.Stamps(), writer.Stamps().Size())
+	must(w.t, err)
 	var index bytes.Buffer
 	sealed, err := clusterbackup.Encrypt(&index, w.key.Recipient())
 	must(w.t, err)
-	if err := writer.Store(ctx, archive(writer.Stamps()), sealed, func(int64) {}); err != nil {
+	if err := writer.Store(ctx, archive(known), sealed, func(int64) {}); err != nil {
 		return err
 	}
 	must(w.t, sealed.Close())

@@ -17,12 +17,14 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"piccolo.io/piccolo/node/feature/volume/capture"
+	"piccolo.io/piccolo/node/feature/volume/scratch"
+	"piccolo.io/piccolo/node/feature/volume/target"
 	"piccolo.io/piccolo/node/feature/volume/tarstream"
 )
 
 const (
 	// maxRecent limits the new chunks that a backup remembers. A duplicate of an earlier one is stored again.
-	maxRecent = 1 << 16
+	maxRecent = 48_000
 	// A pack is small below this fraction of a full one. Small packs are merged once a backup has more than maxSmall.
 	smallFraction, maxSmall = 128, 64
 	// maxPackAge finishes a pack that fills slowly, or not at all while the node sends another volume. A target removes
@@ -44,7 +46,7 @@ type Options struct {
 }
 
 // Writer makes one backup. The caller calls Store, completes the upload of the index, calls Claim, and only then
-// publishes the backup.
+// publishes the backup. It must close the Writer.
 type Writer struct {
 	repository *Repository
 	Options
@@ -54,9 +56,10 @@ type Writer struct {
 
 	// stored has what the target had at the start. The new packs are added to its list when they are finished.
 	stored *catalog
+	stamps scratch.Buffer
 	// needed is true for the elements of stored.chunks that the backup uses.
 	needed []bool
-	recent map[chunkID]chunk
+	recent map[chunkID]location
 	// unstamped means that a file with content had no stamp.
 	unstamped bool
 	// last has the parts of the file that was just read. The next entry shows whether its stamp is valid.
@@ -79,7 +82,8 @@ func (r *Repository) Begin(ctx context.Context, o Options) (*Writer, error) {
 		key:        key,
 		identify:   key.identifier(),
 		chunkSize:  cmp.Or(r.chunkSize, maxChunk),
-		recent:     map[chunkID]chunk{},
+		stamps:     scratch.Buffer{Dir: r.Scratch},
+		recent:     map[chunkID]location{},
 	}
 	inUse, err := r.allClaimed(ctx)
 	if err != nil {
@@ -92,24 +96,28 @@ func (r *Repository) Begin(ctx context.Context, o Options) (*Writer, error) {
 	reusable := slices.DeleteFunc(slices.Sorted(maps.Keys(held)), func(name packName) bool {
 		return held[name].retired || held[name].tableSize == 0 || inUse[name].wasteful
 	})
+	if w.frames, err = newFramer(); err != nil {
+		return nil, err
+	}
 	if w.stored, err = r.loadCatalog(ctx, key, reusable, held); err != nil {
 		return nil, err
 	}
-	w.needed = make([]bool, len(w.stored.chunks))
-	w.frames, err = newFramer()
-	return w, err
+	w.needed = make([]bool, w.stored.chunks.Len())
+	if err := w.stored.writeStamps(&w.stamps); err != nil {
+		w.Close()
+		return nil, err
+	}
+	return w, nil
 }
 
-// Stamps returns the stamps of the files whose content Store does not need, in ascending order.
-func (w *Writer) Stamps() []capture.Stamp {
-	stamps := make([]capture.Stamp, 0, len(w.stored.parts))
-	for _, p := range w.stored.parts {
-		if p.number() == 0 {
-			stamps = append(stamps, p.stamp)
-		}
-	}
-	return stamps
+// Close deletes the temporary files.
+func (w *Writer) Close() {
+	w.stored.close()
+	w.stamps.Close()
 }
+
+// Stamps returns the stamps of the files whose content Store does not need, in ascending order. See [capture.ReadStamps].
+func (w *Writer) Stamps() *io.SectionReader { return w.stamps.Reader() }
 
 // Store reads the tar archive of a volume to its end, uploads the content that the target lacks, and writes the
 // unencrypted index. progress receives the sizes of the files as they are done.
@@ -243,32 +251,41 @@ func (w *Writer) addFile(ctx context.Context, e *entry, h *tar.Header, content i
 
 // addOmitted completes the entry of a file whose stamp is in Stamps.
 func (w *Writer) addOmitted(e *entry, c tarstream.Content) error {
-	parts := w.stored.file(c.Stamp)
-	wanted := (c.Size + int64(w.chunkSize) - 1) / int64(w.chunkSize)
-	if len(parts) == 0 || int64(len(parts)) != wanted {
-		return fmt.Errorf("the node omitted the content of %.200q, which the target does not have", e.name)
+	parts, err := w.stored.file(c.Stamp)
+	if err != nil {
+		return err
 	}
+	wanted := (c.Size + int64(w.chunkSize) - 1) / int64(w.chunkSize)
+	complete := len(parts) > 0 && int64(len(parts)) == wanted
 	chunks := make([]chunk, len(parts))
 	for i, p := range parts {
 		w.stored.packs[p.pack].used += int64(partRecord)
-		chunks[i], _ = w.reuse(p.id) // the catalog lacks only the chunk of zeros
+		var found bool
+		if chunks[i], found, err = w.reuse(p.id); err != nil {
+			return err
+		}
+		isZeros := p.id == chunkID{}
+		complete = complete && (found || isZeros)
+	}
+	if !complete {
+		return fmt.Errorf("the node omitted the content of %.200q, which the target does not have", e.name)
 	}
 	e.setContent(c.Size, parts[0].position&sparsePart != 0, chunks)
 	return nil
 }
 
 // reuse returns a chunk that the target already had, and notes that the backup needs it.
-func (w *Writer) reuse(id chunkID) (chunk, bool) {
-	i, found := w.stored.find(id)
-	if !found {
-		return chunk{}, false
+func (w *Writer) reuse(id chunkID) (_ chunk, found bool, _ error) {
+	copies, i, err := w.stored.find(id)
+	if len(copies) == 0 {
+		return chunk{}, false, err
 	}
-	c := w.stored.chunks[i]
+	c := copies[0]
 	if !w.needed[i] {
 		w.needed[i] = true
 		w.stored.packs[c.pack].used += int64(c.length)
 	}
-	return c, true
+	return c, true, nil
 }
 
 // addChunk stores the chunk that w.frames has just read, unless the target has it.
@@ -277,24 +294,20 @@ func (w *Writer) addChunk(ctx context.Context, data []byte) (chunk, error) {
 		return chunk{}, nil
 	}
 	id := w.identify(data)
-	if c, found := w.reuse(id); found {
-		return c, nil
-	} else if c, found := w.recent[id]; found {
-		return c, nil
+	if c, found, err := w.reuse(id); found || err != nil {
+		return c, err
+	} else if where, found := w.recent[id]; found {
+		return chunk{id, where}, nil
 	}
 
-	frame, err := w.frames.compress(id, len(data))
-	if err != nil {
-		return chunk{}, err
-	}
 	if err := w.makeRoom(ctx); err != nil {
 		return chunk{}, err
 	}
-	c, err := w.open.add(id, frame)
+	c, err := w.open.add(id, func(out io.Writer) (int, error) { return w.frames.compress(out, id, len(data)) })
 	if len(w.recent) == maxRecent {
 		clear(w.recent)
 	}
-	w.recent[id] = c
+	w.recent[id] = c.location
 	return c, err
 }
 
@@ -338,11 +351,15 @@ func (w *Writer) finishPack(ctx context.Context) {
 	w.open = nil
 	w.uploads = append(w.uploads, u)
 	end := w.frames.end()
+	sent := u.sent
 	w.finishing.Go(func() error {
 		err := w.repository.finishUpload(ctx, w.key, u, end)
 		*u = upload{table: table{packInfo: u.packInfo}, weighed: u.weight()} // frees its records and buffers
 		return err
 	})
+	if target.BuffersUploads(w.repository.Target) { // two uploads at once would take twice the memory
+		<-sent
+	}
 }
 
 // Settled reports whether another backup of the unchanged volume would be the same. That is not so if a file had no stamp
