@@ -403,6 +403,8 @@ type restorePart struct {
 	source *volumebackup.Source
 	// missing means that no reachable node has the data.
 	missing bool
+	// staged is set once the files are beside the volume.
+	staged *transfer.Staged
 }
 
 func (x *restore) restore(ctx context.Context) ([]Restored, error) {
@@ -450,8 +452,9 @@ func (x *restore) run(ctx context.Context) (err error) {
 		if err := x.checkPathNotShared(x.to.ID, p.Place, x.together...); err != nil && x.As == "" {
 			return err
 		}
-		// A damaged backup must not even stop a service or create a volume.
-		if !p.missing || x.As != "" || p.source.Disk != "" {
+		// A whole archive is authentic only at its end, so it is verified before a container could see its files.
+		mustVerify := p.source.Index == nil && (!p.missing || x.As != "")
+		if mustVerify || p.source.Disk != "" {
 			if err := x.files.prepare(ctx, p.source); err != nil {
 				return err
 			}
@@ -462,6 +465,10 @@ func (x *restore) run(ctx context.Context) (err error) {
 		return x.restoreAsNew(ctx)
 	}
 	if err := x.checkRoom(ctx); err != nil {
+		return err
+	}
+	defer x.discardStaged(ctx)
+	if err := x.stageBesideVolumes(ctx); err != nil {
 		return err
 	}
 	return x.replaceVolumes(ctx)
@@ -669,7 +676,7 @@ func (s *server) reachable(id string) bool {
 	return err == nil && !n.Lost()
 }
 
-// replaceVolumes stops the services, extracts every backup beside its volume, and then swaps them all in.
+// replaceVolumes stops the services, extracts the remaining backups beside their volumes, and then swaps them all in.
 func (x *restore) replaceVolumes(ctx context.Context) error {
 	var volumes []place.Volume
 	for _, p := range x.parts {
@@ -703,20 +710,11 @@ func (x *restore) replaceVolumes(ctx context.Context) error {
 		parts[i].Locate = true
 	}
 
-	// A path that is inside another one, or is listed twice, is extracted only once.
 	for i, p := range x.parts {
-		contains := func(o *restorePart) bool {
-			return o.Place.Path != p.Place.Path && within(p.Place.Path, o.Place.Path)
-		}
-		same := func(o *restorePart) bool { return o.Place.String() == p.Place.String() }
-		if slices.ContainsFunc(x.parts, contains) || slices.ContainsFunc(x.parts[:i], same) {
-			continue
-		}
-		p.source.Options = p.source.Options.Restoring(x.targetRevision(p.App), p.Place.Path)
-		if parts[i].staged, err = x.files.stage(ctx, p.source, p.Place); err != nil {
+		if err := x.stage(ctx, i); err != nil {
 			return err
 		}
-		defer parts[i].staged.Discard(ctx)
+		parts[i].staged = p.staged
 	}
 
 	if slices.ContainsFunc(x.parts, func(p *restorePart) bool { return slices.Contains(x.Users(p.Key), x.to.ID) }) {

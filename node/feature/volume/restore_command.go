@@ -17,7 +17,7 @@ func restoreCommand() op.Command {
 	return op.Command{
 		Path: "volume restore", Args: "[VOLUME]", Usage: "restore volumes from their backups or their history",
 		Help: "VOLUME is APP/VOLUME, or an app for all its volumes that have backups. " +
-			"The services stop meanwhile, " +
+			"The services stop while the files are replaced, " +
 			"and the previous contents are kept until you run `piccolo volume rm --old`. " +
 			"Data that was on a lost or removed node is restored on another one. " +
 			"--all restores only such data, so it is safe to repeat. " +

@@ -56,6 +56,7 @@ func extract(ctx context.Context, dir string, in io.Reader, o Options) (record [
 		noReserve:   o.NoReserve,
 		buffer:      make([]byte, 64*block),
 	}
+	defer x.closeParent()
 	switch err = x.extractAll(in); {
 	case err == nil:
 		return x.record, nil
@@ -79,6 +80,9 @@ type extractor struct {
 	buffer      []byte
 	// open holds the directories around the current entry. Their attributes are set after their contents are written.
 	open []*tar.Header
+	// parent is the directory of the previous entry if that was a regular file, and parentName its path.
+	parent     *os.File
+	parentName string
 	// unchecked is the number of bytes written since the free space was checked.
 	unchecked int
 	// record is the record of deliveries, as far as it has been read.
@@ -187,11 +191,18 @@ func (x *extractor) extractEntry(h *tar.Header, content io.Reader) (written bool
 		return false, nil
 	}
 	if tarstream.RevisionOf(h).Deleted {
+		x.closeParent()
 		return false, errors.Join(x.finishDirs(h.Name), x.root.RemoveAll(h.Name))
 	}
 
-	parent := path.Dir(h.Name)
-	if err := errors.Join(x.finishDirs(h.Name), x.accountSpace(block), x.root.MkdirAll(parent, 0o755)); err != nil {
+	if err := errors.Join(x.finishDirs(h.Name), x.accountSpace(block)); err != nil {
+		return false, err
+	}
+	if h.Typeflag == tar.TypeReg || h.Typeflag == tar.TypeGNUSparse {
+		return true, x.extractFile(h, content)
+	}
+	x.closeParent()
+	if err := x.root.MkdirAll(path.Dir(h.Name), 0o755); err != nil {
 		return false, err
 	}
 	// A later entry replaces an earlier one. It never writes through a link.
@@ -237,8 +248,6 @@ func (x *extractor) extractEntry(h *tar.Header, content io.Reader) (written bool
 			return false, nil
 		}
 		return true, err
-	case tar.TypeReg, tar.TypeGNUSparse:
-		err = x.writeFile(h, content)
 	case tar.TypeSymlink: // only a container follows it, so it may point anywhere
 		err = x.root.Symlink(h.Linkname, h.Name)
 	case tar.TypeFifo:
@@ -328,16 +337,65 @@ func (x *extractor) accountSpace(n int) error {
 	return err
 }
 
-// writeFile writes a regular file, and keeps the holes of a sparse one.
-func (x *extractor) writeFile(h *tar.Header, content io.Reader) (err error) {
+// extractFile creates a regular file. Most entries are such files, so it resolves their directory only once.
+func (x *extractor) extractFile(h *tar.Header, content io.Reader) error {
 	if h.Size > maxFile {
 		return fmt.Errorf("the file is too large: the limit is %d TiB", maxFile>>40)
 	}
-	f, err := disk.OpenIn(x.root, h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err := cmp.Or(checkAttributes(h), x.openParent(path.Dir(h.Name))); err != nil {
+		return err
+	}
+	f, err := x.createInParent(h.Name)
+	if errors.Is(err, fs.ErrExist) { // a later entry replaces an earlier one, and never writes through a link
+		if err = x.root.Remove(h.Name); err == nil {
+			f, err = x.createInParent(h.Name)
+		}
+	}
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
+	if err = x.writeContent(f, h, content); err == nil {
+		err = cmp.Or(f.Chown(h.Uid, h.Gid), f.Chmod(modeOf(h))) // in the order of setAttributes
+	}
+	if err := errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	return setExtendedAndTime(pathOf(x.parent)+"/"+path.Base(h.Name), h)
+}
+
+func (x *extractor) openParent(name string) (err error) {
+	if x.parent != nil && x.parentName == name {
+		return nil
+	}
+	x.closeParent()
+	if err := x.root.MkdirAll(name, 0o755); err != nil {
+		return err
+	}
+	x.parentName = name
+	x.parent, err = disk.OpenIn(x.root, name, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	return err
+}
+
+func (x *extractor) closeParent() {
+	if x.parent != nil {
+		_ = x.parent.Close() // read-only
+		x.parent = nil
+	}
+}
+
+func (x *extractor) createInParent(name string) (*os.File, error) {
+	for {
+		fd, err := unix.Openat(int(x.parent.Fd()), path.Base(name), unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
+		if err == nil {
+			return os.NewFile(uintptr(fd), name), nil
+		} else if err != unix.EINTR {
+			return nil, &fs.PathError{Op: "create", Path: name, Err: err}
+		}
+	}
+}
+
+// writeContent fills a new file, and keeps the holes of a sparse one.
+func (x *extractor) writeContent(f *os.File, h *tar.Header, content io.Reader) error {
 	// Zeros in other files stay allocated: a database reserves space that way.
 	sparse := tarstream.IsSparse(h)
 	step := len(x.buffer)
@@ -376,9 +434,8 @@ func (x *extractor) withResolvedParent(name string, do func(string) error) error
 	return do(fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), path.Base(name)))
 }
 
-// setAttributes sets an entry's owner, mode, extended attributes and time. The owner comes first, because changing it
-// clears the setuid bit and the capabilities.
-func (x *extractor) setAttributes(h *tar.Header) error {
+// checkAttributes returns an error if setAttributes cannot apply a header.
+func checkAttributes(h *tar.Header) error {
 	if min(h.Uid, h.Gid) < 0 || int64(max(h.Uid, h.Gid)) >= math.MaxUint32 {
 		return fmt.Errorf("invalid owner %d:%d", h.Uid, h.Gid)
 	}
@@ -390,28 +447,42 @@ func (x *extractor) setAttributes(h *tar.Header) error {
 				"create the archive with --xattrs --xattrs-include='*' instead of --acls")
 		}
 	}
+	return nil
+}
+
+func modeOf(h *tar.Header) fs.FileMode { return h.FileInfo().Mode() &^ fs.ModeType }
+
+// setAttributes sets an entry's owner, mode, extended attributes and time. The owner comes first, because changing it
+// clears the setuid bit and the capabilities.
+func (x *extractor) setAttributes(h *tar.Header) error {
+	if err := checkAttributes(h); err != nil {
+		return err
+	}
 	if err := x.root.Lchown(h.Name, h.Uid, h.Gid); err != nil {
 		return err
 	}
 	if h.Typeflag != tar.TypeSymlink {
-		if err := x.root.Chmod(h.Name, h.FileInfo().Mode()&^fs.ModeType); err != nil {
+		if err := x.root.Chmod(h.Name, modeOf(h)); err != nil {
 			return err
 		}
 	}
-	return x.withResolvedParent(h.Name, func(name string) error {
-		for key, value := range h.PAXRecords {
-			if key, ok := tarstream.AttributeName(key); ok && key != "security.selinux" {
-				if err := unix.Lsetxattr(name, key, []byte(value), 0); err != nil {
-					return fmt.Errorf("set attribute %.80q: %w", key, err)
-				}
+	return x.withResolvedParent(h.Name, func(name string) error { return setExtendedAndTime(name, h) })
+}
+
+// setExtendedAndTime sets the extended attributes and the time of a file. It does not follow a symlink.
+func setExtendedAndTime(name string, h *tar.Header) error {
+	for key, value := range h.PAXRecords {
+		if key, ok := tarstream.AttributeName(key); ok && key != "security.selinux" {
+			if err := unix.Lsetxattr(name, key, []byte(value), 0); err != nil {
+				return fmt.Errorf("set attribute %.80q: %w", key, err)
 			}
 		}
-		modified, err := unix.TimeToTimespec(h.ModTime)
-		if err != nil { // after 2038 on a 32-bit node
-			return nil
-		}
-		return unix.UtimesNanoAt(unix.AT_FDCWD, name, []unix.Timespec{modified, modified}, unix.AT_SYMLINK_NOFOLLOW)
-	})
+	}
+	modified, err := unix.TimeToTimespec(h.ModTime)
+	if err != nil { // after 2038 on a 32-bit node
+		return nil
+	}
+	return unix.UtimesNanoAt(unix.AT_FDCWD, name, []unix.Timespec{modified, modified}, unix.AT_SYMLINK_NOFOLLOW)
 }
 
 // xattr starts the PAX record of an extended attribute, and acl that of an ACL in text form.

@@ -118,9 +118,14 @@ func (n local) runGuarded(ctx context.Context, j job, in io.Reader, out io.Write
 	path := cmp.Or(j.Place.Image, j.Place.Path, n.PodmanRoot)
 	return hostpath.Work(ctx, n.Paths, path, func(ctx context.Context) (result, error) {
 		// A measurement may also hang on a mount below the path, so each place may block only one thread.
-		// An interrupted import removes the volume that it has created, which the next one must not use meanwhile.
-		if j.Do == doStat || j.Do == doStage {
-			done, err := n.running.lock(ctx, j.Do+" "+j.Place.String())
+		// An interrupted import removes the volume that it has created, which the next one must not use meanwhile. A discard
+		// waits for that too, so that the volume is gone when the master reports the failure.
+		kind := j.Do
+		if j.Do == doDiscard {
+			kind = doStage
+		}
+		if kind == doStat || kind == doStage {
+			done, err := n.running.lock(ctx, kind+" "+j.Place.String())
 			if err != nil {
 				return result{}, err
 			}
@@ -166,7 +171,7 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 		r.Usage.Created = created(path)
 		r.Usage.Kept = siblings(path, oldSuffix)
 		return r, nil
-	case j.Do == doSetAside && path == "":
+	case (j.Do == doSetAside || j.Do == doDiscard) && path == "":
 		return r, nil
 	case j.Do == doStat && path == "":
 		r.Usage, err = roomIn(filepath.Join(n.PodmanRoot, "volumes")) // it may be a disk of its own
