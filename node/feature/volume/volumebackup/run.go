@@ -14,6 +14,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/target"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup/packs"
 	"piccolo.io/piccolo/node/workload"
@@ -46,8 +47,9 @@ const (
 	metaIncomplete = "incomplete"
 )
 
-// gcPercent is the GC target percentage during a backup, whose stream would otherwise fill the heap with spent buffers.
-const gcPercent = 20
+// These are the GC target percentages during a backup, whose stream would otherwise fill the heap with spent buffers. SFTP
+// allocates twice what it reads back, so frequent collections cost much time there. S3 needs the memory for its buffer.
+const gcPercent, gcPercentWithBuffer = 45, 20
 
 // measureTimeout limits the listing of a volume's files, during which all other backups wait.
 const measureTimeout = 30 * time.Minute
@@ -101,12 +103,16 @@ func (t task) dir() string {
 
 // attemptArchives backs up the changed volumes of a group, or with force all. The images follow the cluster's backup.
 func (s *Service) attemptArchives(ctx context.Context, group []task, force bool) error {
-	defer debug.SetGCPercent(debug.SetGCPercent(gcPercent))
 	st, err := s.Open(ctx, group[0].To)
 	if err != nil {
 		return err
 	}
 	defer st.Close()
+	percent := gcPercent
+	if target.BuffersUploads(st.target) {
+		percent = gcPercentWithBuffer
+	}
+	defer debug.SetGCPercent(debug.SetGCPercent(percent))
 	if _, err := s.updateArchives(ctx, st, group, force); err != nil || group[0].name != clusterName {
 		return err
 	}
