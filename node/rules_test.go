@@ -627,3 +627,26 @@ func TestTransactionsAreArguments(t *testing.T) {
 		})
 	}
 }
+
+// A node powers its machine off through the function Launch of its options. If only the daemon's command sets that to
+// the real one, no node that a test runs in its own process can switch off the machine with the tests.
+func TestOnlyTheDaemonCommandCanPowerOff(t *testing.T) {
+	const command, feature = "node/cli/internal/boardcmd/daemon.go", "node/feature/reboot/"
+	for _, s := range sources(t) {
+		for n := range ast.Preorder(s.file) {
+			switch n := n.(type) {
+			case *ast.SelectorExpr:
+				pkg, _ := n.X.(*ast.Ident)
+				if pkg != nil && pkg.Name == "unit" && n.Sel.Name == "Launch" && s.name != command {
+					t.Errorf("%s uses unit.Launch: only %s may", s.files.Position(n.Pos()), command)
+				}
+			case *ast.BasicLit:
+				text, _ := strconv.Unquote(n.Value)
+				product := !s.test && !below(s.dir, "scripts")
+				if text == "poweroff" && product && !strings.HasPrefix(s.name, feature) {
+					t.Errorf("%s powers off: only %s may", s.files.Position(n.Pos()), feature)
+				}
+			}
+		}
+	}
+}

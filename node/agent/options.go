@@ -89,6 +89,8 @@ type Options struct {
 
 // Features is the part of the features that runs on every node. feature.Node implements it.
 type Features interface {
+	// Edit returns the plan to apply in place of a saved one.
+	Edit(workload.Plan) workload.Plan
 	// Contest receives each plan that the node does not apply because it keeps its own.
 	Contest(workload.Plan)
 	Reports() map[string]json.RawMessage

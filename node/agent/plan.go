@@ -207,6 +207,9 @@ func (a *Agent) applyPlan(p keptPlan) error {
 	if p.Older {
 		p.Role = ""
 	}
+	if a.opts.Features != nil {
+		p.Plan = a.opts.Features.Edit(p.Plan)
+	}
 	instances := p.OnNode()
 	err := runner.Validate(instances)
 	if err == nil {

@@ -57,6 +57,8 @@ type Situation struct {
 	Nodes    map[string]topology.Node // by ID
 	Apps     map[string]workload.AppStatus
 	Now      time.Time
+	// Suspended means that the cluster is shutting down, or returning from that.
+	Suspended bool
 }
 
 // Silenced returns why notifications for a are suppressed, or "" if they are not. until is when the suppression
@@ -70,6 +72,9 @@ func (s Situation) Silenced(a workload.Alert) (why string, until time.Time) {
 		default:
 			return fmt.Sprintf("silence %s by %s", silence.ID, silence.By), silence.Until
 		}
+	}
+	if s.Suspended {
+		return "cluster is shutting down or starting", time.Time{}
 	}
 	if s.Nodes[a.Node].Status == topology.StatusMaintenance {
 		return "node is in maintenance", time.Time{}

@@ -61,6 +61,11 @@ func (s *Service) getStatus(ctx context.Context, p auth.Principal, _ op.None) (S
 			facts.ports = s.Hooks.ClosedPorts(ctx, p)
 		}
 	}
+	if s.Hooks.Notice != nil {
+		if notice := s.Hooks.Notice(p); notice != "" {
+			facts.notices = append(facts.notices, notice)
+		}
+	}
 	if s.Hooks.BackupAdvice != nil {
 		facts.general = append(facts.general, s.Hooks.BackupAdvice(st.Alerts)...)
 	}

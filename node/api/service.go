@@ -73,6 +73,8 @@ type Hooks struct {
 	OldCopies func() []string
 	// BackupAdvice returns the advice on the cluster's own backup that the active alerts do not give.
 	BackupAdvice func(active []workload.Alert) []string
+	// Notice describes a state of the whole cluster that needs no action, or returns "".
+	Notice func(auth.Principal) string
 	// Forecast sets Status.Forecast and Status.Unprotected.
 	Forecast func(auth.Principal, *Status)
 	// ClosedPorts returns a problem for each service that does not listen on a published port.

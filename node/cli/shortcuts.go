@@ -125,6 +125,6 @@ func equivalentHint(typed []string, known int) string {
 func destructive(c *ucli.Command) bool {
 	return slices.Contains([]string{
 		"rm", "reset", "leave", "recover", "restore", "demote", "stop", "restart", "rollback", "maintenance",
-		"move", "takeover", "unblock", "import", "reboot", "prune", "repair", "storage", "replace",
+		"move", "takeover", "unblock", "import", "reboot", "shutdown", "prune", "repair", "storage", "replace",
 	}, c.Name)
 }

@@ -55,7 +55,7 @@ func TestEveryRouteEnforcesEveryRole(t *testing.T) {
 		"vloa": "GET /updates, GET /rules, GET /forecast, GET /status, GET /nodes, GET /nodes/{id}, GET /nodes/{id}/containers, GET /containers, GET /apps, GET /instances, GET /volumes, GET /network/links, " +
 			"GET /secrets, GET /configs, GET /images, GET /images/{id}, GET /blobs/{digest}/upload, GET /topology, GET /alerts, GET /silences, GET /events, GET /watch, " +
 			"GET /operations, GET /operations/{id}, GET /operations/{id}/wait, " +
-			"GET /volumes/copies, GET /backups/status, GET /backups/targets, GET /health, GET /usage, GET /nodes/{name}/usage, GET /nodes/{name}/usage/services, GET /nodes/{name}/storage, GET /reboots, GET /upgrade, GET /upgrade/keys",
+			"GET /volumes/copies, GET /backups/status, GET /backups/targets, GET /health, GET /usage, GET /nodes/{name}/usage, GET /nodes/{name}/usage/services, GET /nodes/{name}/storage, GET /reboots, GET /shutdowns, GET /upgrade, GET /upgrade/keys",
 		"voa": "GET /apps/{app}/rules/{service}/{name}, GET /apps/{app}/signals, GET /apps/{app}/paths, GET /apps/{app}/pulls, " +
 			"GET /cluster-apps/{app}/mounts, GET /apps/{app}/closed-ports, GET /volumes/{volume}/started, " +
 			"GET /volumes/{volume}, GET /backups/archives, GET /apps/{app}, GET /apps/{app}/revisions, GET /apps/{app}/diff, GET /nodes/{id}/plan, GET /nodes/{id}/drain, GET /nodes/{id}/drain/status, GET /apps/{name}/usage, GET /network, GET /addresses, GET /clusters, GET /clusters/{cluster}, GET /cluster-apps, GET /backups",
@@ -78,6 +78,7 @@ func TestEveryRouteEnforcesEveryRole(t *testing.T) {
 		"POST /console/session", "DELETE /console/session", "GET /nodes/{id}/containers/{container}/terminal",
 	}
 	bodies := map[string]string{"PUT /apps/{app}": `{"name":"x"}`, "POST /restores": `{"volume":"x/x"}`, "POST /reboots": `{"nodes":["x"]}`, "PUT /cluster-apps/{app}": `{"app":{"name":"x"}}`}
+	bodies["POST /shutdowns"] = `{"all":true}` // it is refused later, because these nodes have no systemd
 	bodies["POST /volumes/{volume}/files/restore"] = `{"path":"x"}`
 	bodies["POST /apps/{app}/paths/{name}/conversion"] = `{"from":"/x"}`
 	queries := map[string]string{

@@ -54,6 +54,23 @@ func (h *Host) Admit(check func(workload.App) error) {
 	}
 }
 
+// Suspend lets a feature announce a planned outage of the whole cluster. The rules for the function are those of Homes,
+// and the feature must call Changed when its result changes.
+func (h *Host) Suspend(suspension func() apps.Suspension) {
+	if h.master != nil {
+		h.appHooks.Suspension = suspension
+	}
+}
+
+// Suspension returns the planned outage of the cluster. A loop that acts on lost nodes or stopped services waits while
+// it is active.
+func (h *Host) Suspension() apps.Suspension {
+	if h.master == nil {
+		return apps.Suspension{}
+	}
+	return h.appHooks.Suspension()
+}
+
 // KeepImages protects images from removal. users names what needs the image with a digest, and must not block.
 func (h *Host) KeepImages(users func(digest string) []string) {
 	if h.master != nil {

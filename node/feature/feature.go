@@ -68,6 +68,9 @@ type Host struct {
 	// app would have after its deploy. Package volume sets both.
 	DescribeData  func(*loss.Cluster)
 	ExpectedDisks func(workload.App) []loss.Disk
+	// UnsyncedVolumes names the protected volumes that a node writes, and that it has not yet unmounted with all their
+	// writes on the copies. Package volume sets it.
+	UnsyncedVolumes func(node string) []string
 	// Reauthenticate returns the principal of an earlier request with its present rights, or auth.ErrUnauthenticated if
 	// its key or its user has been removed. Package users sets it.
 	Reauthenticate func(context.Context, auth.Principal) (auth.Principal, error)
@@ -105,6 +108,7 @@ func NewHost(s *api.Service, m *master.Master) *Host {
 	h.Forecast = func() (loss.Forecast, error) { return loss.Forecast{}, nil }
 	h.DescribeData = func(*loss.Cluster) {}
 	h.ExpectedDisks = func(workload.App) []loss.Disk { return nil }
+	h.UnsyncedVolumes = func(string) []string { return nil }
 	h.Reauthenticate = func(_ context.Context, p auth.Principal) (auth.Principal, error) { return p, nil }
 	if m != nil {
 		h.master = m

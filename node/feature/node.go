@@ -81,6 +81,7 @@ type Node struct {
 	Logger   *slog.Logger
 
 	planners, contesters []func(workload.Plan)
+	editors              []func(workload.Plan) workload.Plan
 	removers             []func(context.Context, string)
 	creators             []func(*podman.Spec)
 	starters             []func(podman.Container)
@@ -104,6 +105,18 @@ func (n *Node) OnPlan(name string, apply func(json.RawMessage)) {
 
 // OnWholePlan is like OnPlan, but passes the whole plan, which apply must not modify.
 func (n *Node) OnWholePlan(apply func(workload.Plan)) { n.planners = append(n.planners, apply) }
+
+// EditPlan lets edit change each plan before the node applies it. The saved plan stays as the masters sent it. edit must
+// not block, nor modify what its argument refers to.
+func (n *Node) EditPlan(edit func(workload.Plan) workload.Plan) { n.editors = append(n.editors, edit) }
+
+// Edit returns a plan with the features' changes.
+func (n *Node) Edit(p workload.Plan) workload.Plan {
+	for _, edit := range n.editors {
+		p = edit(p)
+	}
+	return p
+}
 
 // OnContestedPlan is like OnPlan for the plans of restored masters that the node does not apply; see
 // [workload.Plan.Contests].

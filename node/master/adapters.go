@@ -95,6 +95,7 @@ func (m *Master) newMembers() *membership.Manager {
 		Cluster:      adapters{m},
 		Fresh:        m.Fresh,
 		LogEvent:     m.log,
+		Suspended:    m.suspended,
 		SeatLimit:    m.opts.SeatLimit,
 		ReplaceAfter: m.opts.ReplaceAfter,
 		PairPatience: m.opts.PairPatience,
@@ -171,7 +172,9 @@ func (p adapters) HasBadLinks(node string) bool {
 
 func (p adapters) CheckMasterFormat(n topology.Node) error { return p.apps.CheckMasterFormat(n) }
 
-func (p adapters) Raise(ctx context.Context, a workload.Alert) bool { return p.raise(ctx, a) }
+func (p adapters) Raise(ctx context.Context, a workload.Alert) bool {
+	return p.raiseUnlessSuspended(ctx, a)
+}
 
 func (p adapters) Clear(ctx context.Context, kind, node string) bool {
 	return p.clear(ctx, alertID(kind, node))

@@ -76,6 +76,15 @@ func (m *Master) raise(ctx context.Context, a workload.Alert) (active bool) {
 	return true
 }
 
+// suspended reports whether the cluster is shutting down or returning from that.
+func (m *Master) suspended() bool { return m.apps.Hooks.Suspension().Active() }
+
+// raiseUnlessSuspended is raise for a condition that a shutdown of the cluster can cause, and that the caller checks
+// again later.
+func (m *Master) raiseUnlessSuspended(ctx context.Context, a workload.Alert) (active bool) {
+	return !m.suspended() && m.raise(ctx, a)
+}
+
 // AcknowledgeAlert deletes an alert about a past event or about a node that no longer has a record. It returns
 // topology.ErrTransition for an alert whose cause persists, because that alert would be raised again.
 func (m *Master) AcknowledgeAlert(ctx context.Context, id string) error {

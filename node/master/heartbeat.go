@@ -177,7 +177,7 @@ func (m *Master) checkClock(ctx context.Context, h workload.Heartbeat) {
 	}
 	n, _ := m.nodes.Get(h.Node)
 	enableNTP := sshhint.Command(n.Value.IP, "timedatectl", "set-ntp", "true")
-	m.raise(ctx, workload.Alert{
+	m.raiseUnlessSuspended(ctx, workload.Alert{
 		Kind: "ClockSkew", Node: h.Node, Severity: workload.SeverityWarning,
 		Message: "the node's clock is far " + direction + " the master's",
 		Hint:    "run " + enableNTP + ", or set its clock with `date -s`",

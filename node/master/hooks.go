@@ -123,8 +123,11 @@ func (m *Master) Date() (time.Time, bool) {
 	return m.opts.Clock.Date()
 }
 
-// RaiseAlert stores an alert and reports whether the stored alert is up to date.
-func (m *Master) RaiseAlert(ctx context.Context, a workload.Alert) bool { return m.raise(ctx, a) }
+// RaiseAlert stores an alert and reports whether the stored alert is up to date. It stores none while the cluster is
+// suspended.
+func (m *Master) RaiseAlert(ctx context.Context, a workload.Alert) bool {
+	return m.raiseUnlessSuspended(ctx, a)
+}
 
 // ClearAlert deletes an alert and reports whether it is gone.
 func (m *Master) ClearAlert(ctx context.Context, id string) bool { return m.clear(ctx, id) }

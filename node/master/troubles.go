@@ -58,6 +58,10 @@ func (o *leaderTerm) watchTrouble(ctx context.Context) error {
 // updateTroubleAlerts raises and clears alerts, and returns the delay until the next check.
 func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	m := o.m
+	if m.suspended() {
+		o.seen = nil // the delays begin when the suspension ends, which wakes this loop
+		return 0
+	}
 	activeAlerts := map[string]workload.Alert{}
 	for _, r := range m.alerts.All() {
 		if slices.Contains(troubleKinds, r.Value.Kind) || m.isFeatureAlert(r.Value) {
@@ -125,7 +129,8 @@ func troubles(
 			continue
 		}
 		lost = true
-		if now.Sub(n.LostAt()) <= workload.TroublePatience {
+		// The time of the loss is in the future if the masters have since booted with clocks that are behind.
+		if now.Sub(n.LostAt()).Abs() <= workload.TroublePatience {
 			soon(n.LostAt())
 			continue
 		}

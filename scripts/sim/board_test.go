@@ -29,7 +29,7 @@ type board struct {
 	host *kernel.Host
 	// system runs Podman and the containers.
 	system, daemon *kernel.Process
-	boots          atomic.Int64
+	boots, halts   atomic.Int64
 	// isolated is set while the daemon is down or cut from another, and unplugged while no client reaches the containers.
 	isolated, unplugged, shuttingDown atomic.Bool
 	releases                          sync.Map // by image ID
@@ -151,7 +151,8 @@ func (b *board) boot() {
 
 // launch runs the daemon's privileged commands.
 func (b *board) launch(command []string, _ *os.File) error {
-	if !slices.Equal(command, []string{"systemctl", "reboot"}) {
+	reboots := slices.Equal(command, []string{"systemctl", "reboot"})
+	if !reboots && !slices.Equal(command, []string{"systemctl", "poweroff"}) {
 		return fmt.Errorf("%s is not simulated", command[0])
 	}
 	if !b.shuttingDown.Swap(true) {
@@ -160,8 +161,11 @@ func (b *board) launch(command []string, _ *os.File) error {
 			b.stopDaemon()
 			b.stopContainers()
 			b.powerOff()
-			time.Sleep(kernel.Between(5*time.Second, 40*time.Second))
-			b.boot()
+			b.halts.Add(1)
+			if reboots {
+				time.Sleep(kernel.Between(5*time.Second, 40*time.Second))
+				b.boot()
+			}
 		})
 	}
 	return nil

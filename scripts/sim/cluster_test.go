@@ -125,6 +125,24 @@ func (c *cluster) ExpectReboot(name string) (func() error, error) {
 	}, nil
 }
 
+func (c *cluster) ExpectPowerOff(name string) (func() error, error) {
+	b := c.board(name)
+	before := b.halts.Load()
+	return func() error {
+		if b.halts.Load() == before {
+			return errors.New("it has not")
+		}
+		return nil
+	}, nil
+}
+
+func (c *cluster) SwitchOn(name string, skew time.Duration) (func() error, error) {
+	b := c.board(name)
+	b.host.StepClock(skew)
+	b.boot()
+	return func() error { b.host.StepClock(-skew); return nil }, nil
+}
+
 func (c *cluster) Stall(name string, seconds int) error {
 	c.board(name).host.Stall(time.Duration(seconds) * time.Second)
 	time.Sleep(time.Duration(seconds) * time.Second)

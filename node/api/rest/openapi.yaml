@@ -2057,6 +2057,39 @@ paths:
         - {}
       summary: Sign in with a password
       tags: [users]
+  /api/v1/shutdowns:
+    delete:
+      description: Ends the shutdown in progress. Stopped services start again, and nodes that have not returned count as lost. It is refused while the nodes power off.
+      operationId: cancelShutdown
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Cancel the shutdown of the cluster
+      tags: [shutdowns]
+      x-permission: nodes:write
+    get:
+      description: Returns the latest shutdown, which may have ended.
+      operationId: getShutdown
+      parameters:
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Shutdown'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show the latest shutdown of the cluster
+      tags: [shutdowns]
+      x-permission: nodes:read
+    post:
+      description: Stops all services and powers off all nodes. It leaves out the nodes that do not respond. If the cluster is already shutting down, it can only shorten the deadline.
+      operationId: startShutdown
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/ShutdownRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Shutdown'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Power off all nodes
+      tags: [shutdowns]
+      x-permission: nodes:write
   /api/v1/silences:
     get:
       description: Lists the active silences, including acknowledgements.
@@ -4869,6 +4902,44 @@ components:
       properties:
         ids: {description: '`ids` has 12 hexadecimal digits for each note.', items: {type: string}, type: array}
       required: [ids]
+      type: object
+    Shutdown:
+      additionalProperties: false
+      description: A request to power off all nodes, and its progress. It ends when the cluster runs again.
+      properties:
+        deadline: {$ref: '#/components/schemas/Duration'}
+        epoch: {description: '`epoch` is the number of the cluster''s epoch at the start. A restored backup does not continue a shutdown.', type: integer}
+        id: {type: string}
+        message: {description: '`message` says what the state is waiting for, or why the shutdown has ended early.', type: string}
+        nodes: {items: {$ref: '#/components/schemas/ShutdownNode'}, type: array}
+        state: {description: '`state` is stopping, powering off subs, powering off masters, returning, starting or done.', type: string}
+        stop_all: {type: boolean}
+        stopping: {description: '`stopping` lists the services, as APP/SERVICE, whose turn to stop has come. `stop_all` replaces the list.', items: {type: string}, type: array}
+        unready: {description: '`unready` lists the services that lacked ready instances at the start. The return does not wait for them.', items: {type: string}, type: array}
+        warnings: {description: '`warnings` names the nodes that were left out, and what the deadline has cut short.', items: {type: string}, type: array}
+      required: [id, state, deadline, nodes, epoch]
+      type: object
+    ShutdownNode:
+      additionalProperties: false
+      description: The part of one node in a shutdown.
+      properties:
+        back: {type: boolean}
+        boot: {description: '`boot` identifies the boot to end.', type: string}
+        failed: {description: '`failed` lists the instances that had given up at the start. They get no stop, which would earn them another attempt.', items: {type: string}, type: array}
+        idle: {description: '`idle` means that the node has stopped all its containers, and `back` that it has returned.', type: boolean}
+        master: {type: boolean}
+        name: {type: string}
+        node: {type: string}
+        stays_on: {description: '`stays_on` means that the node had booted again before the masters'' turn, so its new boot does not end the outage.', type: boolean}
+      required: [node, name, boot]
+      type: object
+    ShutdownRequest:
+      additionalProperties: false
+      description: Asks to power off the cluster.
+      properties:
+        all: {description: '`all` must be true.', type: boolean}
+        deadline: {$ref: '#/components/schemas/Duration', description: '`deadline` is the time after which every node powers off, whatever it still runs: 30s to 1h. The default is 5m.'}
+      required: [all]
       type: object
     SignInRequest:
       additionalProperties: false

@@ -325,7 +325,7 @@ func daemonExchanges() []exchange {
 }
 
 // unlisted matches the routes that have no exchange. Their features test them.
-var unlisted = regexp.MustCompile(`/(compose|project|expected-nodes|rules|signals|source|silences|reboots|restores|rollback-with-data|services/|volumes/|backups/|\{name\}/usage)`)
+var unlisted = regexp.MustCompile(`/(compose|project|expected-nodes|rules|signals|source|silences|reboots|shutdowns|restores|rollback-with-data|services/|volumes/|backups/|\{name\}/usage)`)
 
 func TestAnswersAreAsDescribed(t *testing.T) {
 	runtest.Slow(t)

@@ -172,11 +172,12 @@ func (m *manager) send(ctx context.Context, c alerting.Channel, message alerting
 
 func (m *manager) situation(alerts []workload.Alert) alerting.Situation {
 	s := alerting.Situation{
-		Alerts:   alerts,
-		Silences: m.silencer.active(),
-		Nodes:    map[string]topology.Node{},
-		Apps:     map[string]workload.AppStatus{},
-		Now:      m.h.Now().Round(0).UTC(),
+		Alerts:    alerts,
+		Silences:  m.silencer.active(),
+		Nodes:     map[string]topology.Node{},
+		Apps:      map[string]workload.AppStatus{},
+		Now:       m.h.Now().Round(0).UTC(),
+		Suspended: m.h.Suspension().Active(),
 	}
 	for _, n := range m.h.Cluster.Nodes() {
 		s.Nodes[n.ID] = n

@@ -64,13 +64,13 @@ func (a *agent) synchronize(ctx context.Context) {
 	heartbeat := time.Duration(topology.DefaultConfig().HeartbeatInterval)
 	for plan := (workload.Plan{}); loop.Wait(ctx, a.changed, heartbeat); {
 		if p, err := a.c.Master.Plan(ctx, a.ID, plan.Revision, ""); err == nil && p != nil {
-			plan = *p
+			plan = a.node.Edit(*p)
 			a.node.Apply(plan)
 		}
 		r := workload.Report{
 			Node:     a.ID,
 			Complete: true,
-			Format:   topology.Format,
+			Format:   a.Format,
 			Platform: topology.Platform{Arch: arch},
 			Features: a.node.Reports(),
 		}

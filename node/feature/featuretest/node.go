@@ -26,6 +26,8 @@ type Node struct {
 	Source *pki.Source
 	// Streams serves requests for logs and commands. Set it before Run. If it is nil, they succeed without output.
 	Streams func(*stream.Conn, streamproto.StreamRequest) streamproto.StreamEnd
+	// Format is the format that the node announces. Set it before Run to imitate an older release.
+	Format int
 	// Left is set when the API asks the node to leave the cluster.
 	Left atomic.Bool
 
@@ -38,7 +40,7 @@ type Node struct {
 
 // NewNode returns a board that has a key, but has not joined.
 func (c *Cluster) NewNode(name string) *Node {
-	n := &Node{Name: name, c: c, dir: c.t.TempDir(), changed: make(chan struct{}, 1)}
+	n := &Node{Name: name, Format: topology.Format, c: c, dir: c.t.TempDir(), changed: make(chan struct{}, 1)}
 	var err error
 	n.Identity, err = pki.CreateKey(n.dir)
 	c.Must(err)
@@ -82,7 +84,7 @@ func (n *Node) Registration() workload.Registration {
 
 // Hello returns the first message of the node's sessions.
 func (n *Node) Hello() workload.Hello {
-	h := workload.Hello{Node: n.ID, IP: ip, GossipPort: gossipPort, Format: topology.Format, Time: n.c.Now()}
+	h := workload.Hello{Node: n.ID, IP: ip, GossipPort: gossipPort, Format: n.Format, Time: n.c.Now()}
 	if n == n.c.Main {
 		h.APIPort = apiPort
 	}

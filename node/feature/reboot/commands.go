@@ -30,7 +30,7 @@ func Commands() []op.Command {
 			"The masters continue if this command is interrupted. Without arguments, it follows the latest reboot.",
 		Examples: []string{"piccolo node reboot board-2", "piccolo node reboot --all --yes"},
 		Action:   op.Custom(run),
-	}}
+	}, shutdownCommand()}
 }
 
 func run(ctx context.Context, c op.Doer, a arguments) (op.Output, error) {

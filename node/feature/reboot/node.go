@@ -47,16 +47,20 @@ func pendingKernel() string {
 }
 
 // ServeNode adds the part of the feature that runs on every node.
-func ServeNode(n *feature.Node) {
+func ServeNode(n *feature.Node) { serveNode(n, machine.StartID) }
+
+// serveNode implements ServeNode. currentBoot identifies the machine's boot.
+func serveNode(n *feature.Node, currentBoot func() string) {
+	serveShutdownNode(n, currentBoot)
 	n.Handle(name, func(_ context.Context, request json.RawMessage, s io.ReadWriter) error {
 		var boot string
 		if err := json.Unmarshal(request, &boot); err != nil {
 			return err
 		}
 		if n.Launch == nil {
-			return api.Conflictf("the node does not run under systemd").WithHint("reboot it by hand")
+			return errNoSystemd()
 		}
-		current := machine.StartID()
+		current := currentBoot()
 		if _, err := io.WriteString(s, current); err != nil || boot != current {
 			return err
 		}
@@ -65,20 +69,33 @@ func ServeNode(n *feature.Node) {
 				n.Logger.Warn("cannot record the reboot; it may be repeated", "error", err)
 			}
 		}
-		null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
-		if err != nil {
-			return err
-		}
-		defer null.Close()
-		return n.Launch([]string{"systemctl", "reboot"}, null)
+		return systemctl(n, "reboot")
 	})
 	n.Go(func(ctx context.Context) error {
 		last, _ := cache.Load[attempt](n.Cache, name) // a lost record costs one more reboot
-		boot := machine.StartID()
+		boot := currentBoot()
 		for running := true; running; running = wake.Sleep(ctx, requiredInterval) {
 			_, err := os.Stat(requiredFile)
 			n.Report(name, need(err == nil, pendingKernel(), boot, last.Value))
 		}
 		return nil
 	})
+}
+
+func errNoSystemd() error {
+	return api.Conflictf("the node does not run under systemd").WithHint("reboot it or switch it off by hand")
+}
+
+// systemctl reboots the machine or powers it off. It goes only through n.Launch, which is nil unless the daemon's
+// command has found systemd, so a node in a test cannot reach the machine that runs the test.
+func systemctl(n *feature.Node, verb string) error {
+	if n.Launch == nil {
+		return errNoSystemd()
+	}
+	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer null.Close()
+	return n.Launch([]string{"systemctl", verb}, null)
 }

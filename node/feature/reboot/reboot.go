@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/rules/board"
 	"piccolo.io/piccolo/node/feature/volume"
+	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
@@ -73,16 +74,33 @@ var Cancel = op.Op[op.None, op.None]{
 type server struct {
 	*feature.Host
 	reboots *records.Set[Reboot]
-	// stage identifies the current state of the current step, and since is when this leader first saw it. Only the
-	// leader's loop uses them. A stored time would be useless after the reboot of a board without a real-time clock.
-	stage string
-	since time.Time
+	// timer measures the current state of the current step. Only the leader's loop uses it.
+	timer stageTimer
 	// obstacle is the last reported reason why a scheduled reboot cannot start. Only schedule uses it.
 	obstacle string
 }
 
+// stageTimer measures how long this leader has seen a stage. A stored time would be useless after the reboot of a board
+// without a real-time clock.
+type stageTimer struct {
+	stage string
+	since time.Time
+}
+
+// elapsed returns the time since the first of the consecutive calls with this stage.
+func (t *stageTimer) elapsed(stage string) time.Duration {
+	if stage != t.stage {
+		t.stage = stage
+		t.since = time.Now()
+	}
+	return time.Since(t.since)
+}
+
 // Serve adds the feature to a node.
-func Serve(h *feature.Host) {
+func Serve(h *feature.Host) { serve(h, machine.StartID) }
+
+// serve implements Serve. currentBoot identifies the machine's boot.
+func serve(h *feature.Host, currentBoot func() string) {
 	s := &server{Host: h, reboots: feature.Open[Reboot](h, records.Kind{
 		Prefix: "reboots", Tag: "reboot", Noun: "reboot", List: "piccolo node reboot", Limit: 1,
 	})}
@@ -92,6 +110,7 @@ func Serve(h *feature.Host) {
 	h.Reconcile(s.lead, master.NodesChanged, s.reboots)
 	h.Reconcile(s.schedule, master.ConfigChanged|master.NodesChanged|master.ReportsChanged, s.reboots)
 	h.Alerts(s.alerts)
+	serveShutdown(s, currentBoot)
 }
 
 // required returns the Ready nodes that need a reboot.
@@ -153,6 +172,10 @@ func (s *server) begin(
 	if last.Value.current() != nil {
 		return Reboot{}, api.Conflictf("a reboot is already in progress").
 			WithHint("run `piccolo node reboot` to follow it, or `piccolo node reboot --cancel`")
+	}
+	if s.Suspension().Active() {
+		return Reboot{}, api.Conflictf("cannot reboot now: a shutdown of the cluster is in progress").
+			WithHint("run `piccolo node shutdown` to see its state")
 	}
 	f, err := s.facts(ctx)
 	if err != nil {
@@ -260,7 +283,8 @@ func (s *server) findJobs(ctx context.Context, f *facts, node string) {
 // lead makes one pass over the reboot in progress, if there is one.
 func (s *server) lead(ctx context.Context, w records.Writer) time.Duration {
 	row, _ := s.reboots.Get(name)
-	if row.Value.current() == nil {
+	if row.Value.current() == nil || s.Suspension().Active() {
+		s.timer = stageTimer{}
 		return 0
 	}
 	if err := s.pass(ctx, w, row); err != nil && ctx.Err() == nil {
@@ -274,15 +298,12 @@ func (s *server) pass(ctx context.Context, w records.Writer, row store.Record[Re
 	r.Steps = slices.Clone(r.Steps)
 	step := r.current()
 	before := *step
-	if stage := fmt.Sprint(w.Term, r.ID, step.Node, step.State); stage != s.stage {
-		s.stage = stage
-		s.since = time.Now()
-	}
+	waited := s.timer.elapsed(fmt.Sprint(w.Term, r.ID, step.Node, step.State))
 	f, err := s.facts(ctx)
 	if err != nil {
 		return err
 	}
-	f.waited = time.Since(s.since)
+	f.waited = waited
 	switch {
 	case step.State == stateWaiting:
 		s.findJobs(ctx, &f, step.Node)

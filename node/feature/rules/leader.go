@@ -101,6 +101,9 @@ func (s *server) lead(ctx context.Context, term store.Term) error {
 // next pass, or 0 to wait for a change.
 func (l *leader) pass(ctx context.Context) time.Duration {
 	l.load()
+	if l.Suspension().Active() {
+		return 0
+	}
 	again := l.measure(ctx)
 	again = loop.Earlier(again, l.step(ctx))
 	if err := l.save(ctx); err != nil && ctx.Err() == nil {

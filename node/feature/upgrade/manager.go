@@ -181,6 +181,9 @@ func (m *manager) startUpgrade(ctx context.Context, p auth.Principal, r api.Upgr
 	if err != nil || r.DryRun {
 		return u, err
 	}
+	if err := m.refuseDuringShutdown(); err != nil {
+		return u, err
+	}
 	for arch, t := range u.Tarballs {
 		if !m.h.Cluster.HasBlob(t.Digest) {
 			return u, api.Conflictf("the %s tarball of %s is not on this master", arch, u.Version).
@@ -225,8 +228,19 @@ func (m *manager) pauseUpgrade(ctx context.Context, _ auth.Principal, _ op.None)
 	}, store.ForRemoval()) // part of removing a key
 }
 
+func (m *manager) refuseDuringShutdown() error {
+	if m.h.Suspension().Active() {
+		return api.Conflictf("cannot upgrade now: a shutdown of the cluster is in progress").
+			WithHint("run `piccolo node shutdown` to see its state")
+	}
+	return nil
+}
+
 // resumeUpgrade continues a paused or stopped upgrade.
 func (m *manager) resumeUpgrade(ctx context.Context, _ auth.Principal, _ op.None) (upgradeplan.Upgrade, error) {
+	if err := m.refuseDuringShutdown(); err != nil {
+		return upgradeplan.Upgrade{}, err
+	}
 	keys, err := m.trusted(ctx)
 	if err != nil {
 		return upgradeplan.Upgrade{}, err

@@ -25,6 +25,8 @@ type Hooks struct {
 	ImageUsers []func(digest string) []string
 	// Fences return checks that fail if a feature's records have changed since the call. Plans are written with them.
 	Fences []func() store.Op
+	// Suspension returns the planned outage of the cluster, if there is one. It must not be set to nil.
+	Suspension func() Suspension
 }
 
 // PlanHook is called once for each schedule, with the instances by node ID. The function that it returns gives a

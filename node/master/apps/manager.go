@@ -154,6 +154,7 @@ func New(o Options) *Manager {
 		statusChanged: make(chan struct{}, 1),
 	}
 	m.Hooks.Plans = map[string]PlanHook{}
+	m.Hooks.Suspension = func() Suspension { return Suspension{} }
 	m.apps = mirror.New(o.Store, o.Logger, "apps", "app", m.appChanged)
 	m.revisions = mirror.New(o.Store, o.Logger, "revisions", "revision", func(string, *workload.App, *workload.App) {
 		m.workChanged()

@@ -127,10 +127,12 @@ var errBehind = fmt.Errorf("store mirror is out of date: %w", store.ErrConflict)
 // situation returns the current input for placement. s is nil for read-only use on any master; lost nodes then count as
 // just lost.
 func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
+	suspension := m.Hooks.Suspension()
 	out := placement.Situation{Now: m.opts.Now(), Left: m.MissingData()}
 	if s != nil {
 		out.Elapsed = time.Since(s.began)
 		out.Progress = s.progress
+		out.Suspended = suspension.Active()
 	}
 	for _, d := range out.Left {
 		if n, ok := m.opts.Nodes.Get(d.Node); ok && n.Value.Status != topology.StatusTerminating {
@@ -157,7 +159,7 @@ func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 		b := placement.Board{
 			Node:     n,
 			Statuses: map[string]workload.InstanceStatus{},
-			Lost:     leaves || n.Lost(),
+			Lost:     leaves || n.Lost() || slices.Contains(suspension.Away, n.ID),
 			Assigned: plan.Value.Instances,
 		}
 		paths, _ := m.paths.Get(n.ID)
@@ -242,7 +244,7 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	if err := o.keepLeft(ctx, situation.Left, seen); err != nil {
 		return 0, err
 	}
-	decided := situation.Schedule()
+	decided := m.decide(situation)
 	if err := o.steerRollbacks(ctx, situation.Targets, decided.Rollouts); err != nil {
 		return 0, err
 	}

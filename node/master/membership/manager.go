@@ -46,6 +46,8 @@ type Options struct {
 	Fresh func(ctx context.Context) error
 	// LogEvent records an event in the cluster's log and history.
 	LogEvent func(workload.Event)
+	// Suspended reports whether lost masters are expected back from a shutdown of the cluster. It may be nil.
+	Suspended func() bool
 	// SeatLimit is how long a new master may take to join the store. The default is 10 min.
 	SeatLimit time.Duration
 	// ReplaceAfter overrides the topology's setting in tests.

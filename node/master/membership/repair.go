@@ -59,6 +59,9 @@ func (o *leaderTerm) repairFacts(c topology.Config, peers []store.Peer) (f topol
 	f = topology.RepairFacts{Masters: c.Masters, After: cmp.Or(o.m.opts.ReplaceAfter, c.ReplacesAfter())}
 	nodes := o.m.opts.Nodes.Values()
 	lost := o.losses.Look(nodes, o.m.opts.Now(), time.Since(o.began), f.After)
+	if o.m.opts.Suspended != nil && o.m.opts.Suspended() {
+		clear(lost)
+	}
 	for _, n := range nodes {
 		s := topology.Standing{Node: n.Clone(), LostFor: lost[n.ID]}
 		s.Seat = seatOf(n, peers)

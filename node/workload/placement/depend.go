@@ -270,7 +270,8 @@ func (it *item) meets(c workload.Condition) bool {
 	st := it.status
 	switch c {
 	case workload.ConditionCompleted:
-		return st.State == workload.StateStopped && st.ExitCode == 0 && (st.Container != "" || st.Completed)
+		ran := st.Container != "" || st.Completed
+		return st.State == workload.StateStopped && st.ExitCode == 0 && ran && !it.interrupted()
 	case workload.ConditionHealthy:
 		return !it.board.Lost && (st.State == workload.StateHealthy || st.State == workload.StateIdle)
 	}

@@ -57,7 +57,7 @@ func (it *item) preventsFailover() bool {
 // plans keep all but the exclusive instances.
 func (p *planner) failOver(sl *slot) {
 	s := sl.service
-	if s.def.Mode == workload.ModeGlobal || slices.ContainsFunc(sl.items, (*item).preventsFailover) {
+	if p.Suspended || s.def.Mode == workload.ModeGlobal || slices.ContainsFunc(sl.items, (*item).preventsFailover) {
 		return
 	}
 	for _, it := range sl.items {

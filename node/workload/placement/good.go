@@ -39,8 +39,13 @@ func (it *item) finished() bool {
 	if !once || it.Gate == workload.GateJob {
 		return false
 	}
-	return it.status.State == workload.StateStopped && it.status.ExitCode == 0 && !it.Instance.Stopped
+	succeeded := it.status.State == workload.StateStopped && it.status.ExitCode == 0
+	return succeeded && !it.Instance.Stopped && !it.interrupted()
 }
+
+// interrupted reports whether the container was told to stop before it had completed. Its exit code then means nothing.
+// The plan need not show that stop: the report may be older, and a node stops its containers itself for a shutdown.
+func (it *item) interrupted() bool { return it.status.Halted && !it.status.Completed }
 
 // runningSince returns when the leader first saw the instance serving.
 func (p *planner) runningSince(it *item) time.Duration {
@@ -128,6 +133,8 @@ func (it *item) readyTimeout() time.Duration {
 func (p *planner) failed(it *item) workload.Text {
 	st := it.status
 	switch {
+	case p.Suspended:
+		return workload.Text{}
 	case it.crashesInDrain():
 		return describeStatus(st)
 	case it.idle() || it.board.Node.Status != topology.StatusReady || it.serves():

@@ -150,7 +150,7 @@ func (p *planner) judgeRollback(sl *slot) {
 	if a.rollout.State != workload.RolloutRollingBack || a.rollout.Stalled != "" {
 		return
 	}
-	if slices.ContainsFunc(a.services, pulls) {
+	if p.Suspended || slices.ContainsFunc(a.services, pulls) {
 		return
 	}
 
@@ -251,7 +251,7 @@ func (p *planner) unplaced(a *app, sl *slot, why workload.Text) {
 	if a.rollout.State != workload.RolloutUpdating || !s.changed {
 		return
 	}
-	if p.hasViable(a) || p.waitsForData(sl) || p.excused(sl) {
+	if p.Suspended || p.hasViable(a) || p.waitsForData(sl) || p.excused(sl) {
 		return
 	}
 	if left := p.since(sl.roomKey()) + s.readyTimeout(nil) - p.Elapsed; left > 0 {

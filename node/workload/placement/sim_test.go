@@ -42,6 +42,8 @@ type sim struct {
 	left []workload.LeftData
 	// homes is what features say about data.
 	homes map[string]workload.Home
+	// suspended means that the cluster returns from a shutdown.
+	suspended bool
 }
 
 // simBoard is a board with its agent. plan is what the masters have written,
@@ -117,6 +119,7 @@ func (s *sim) remove(name string) {
 
 func (s *sim) situation() placement.Situation {
 	out := placement.Situation{Now: time.Unix(1_700_000_000, 0).Add(s.elapsed).UTC(), Elapsed: s.elapsed, Progress: s.progress, Left: s.left, Homes: s.homes}
+	out.Suspended = s.suspended
 	for _, name := range slices.Sorted(maps.Keys(s.records)) {
 		t := placement.Target{Record: s.records[name], Rollout: s.rollouts[name]}
 		t.Wanted = s.revisions[name][t.Record.Revision-1]

@@ -67,6 +67,9 @@ type Situation struct {
 	Left []workload.LeftData
 	// Homes overrides where data is, by workload.Data.Key.
 	Homes map[string]workload.Home
+	// Suspended means that the cluster is returning from a shutdown. Lost nodes are then expected back, so their
+	// instances are not replaced, and no update fails for lack of them.
+	Suspended bool
 	// Progress is from this leader's previous schedule.
 	Progress Progress
 	// hashes is nil unless CachingHashes has set it.

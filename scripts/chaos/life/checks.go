@@ -197,7 +197,12 @@ func (a *app) keepsRunning(do func()) {
 
 // falseAlerts returns the alerts that nothing the users did explains.
 func (w *world) falseAlerts() []workload.Alert {
-	return slices.DeleteFunc(read[[]workload.Alert](w, "alerts"), func(al workload.Alert) bool {
+	return w.withoutExcused(read[[]workload.Alert](w, "alerts"))
+}
+
+// withoutExcused removes the alerts that the users' own operations or this machine explain.
+func (w *world) withoutExcused(alerts []workload.Alert) []workload.Alert {
+	return slices.DeleteFunc(alerts, func(al workload.Alert) bool {
 		if found, ok := w.byName.Load(al.App); ok {
 			a := found.(*app)
 			ofUpdate := slices.Contains([]string{"UpdateFailed", "UpdateAvailable", "OutdatedFile"}, al.Kind) ||

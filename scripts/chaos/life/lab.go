@@ -118,10 +118,10 @@ func (s labSite) Contents(board string) (string, error) {
 
 // ExpectReboot switches the board on again, because a lab board stays off after it shuts down.
 func (s labSite) ExpectReboot(board string) (func() error, error) {
-	init, err := s.host(board).Init()
+	isOff, err := s.ExpectPowerOff(board)
 	return func() error {
-		if _, err := os.Stat(fmt.Sprint("/proc/", init)); err == nil {
-			return fmt.Errorf("process %d exists", init)
+		if err := isOff(); err != nil {
+			return err
 		}
 		return s.Lab.Do(s.ctx, "start", board)
 	}, err

@@ -29,6 +29,10 @@ type Site interface {
 	Contents(board string) (string, error)
 	// ExpectReboot returns a function that fails until the board has shut down and is switched on again.
 	ExpectReboot(board string) (func() error, error)
+	// ExpectPowerOff returns a function that fails until the board has shut down.
+	ExpectPowerOff(board string) (func() error, error)
+	// SwitchOn starts a board whose clock is off by skew, until correct is called.
+	SwitchOn(board string, skew time.Duration) (correct func() error, err error)
 	// Stall blocks a board's card for some time.
 	Stall(board string, seconds int) error
 	// Fault injects a fault, logs it, and ends it.

@@ -11,6 +11,8 @@ type conditionFacts struct {
 
 	// writerDown means that the writer is lost, has failed or was removed. writerRemoved is the last of these.
 	writerDown, writerRemoved bool
+	// suspended means that the disk waits for its writer, because the cluster shuts down or returns from that.
+	suspended bool
 	// corrupt means that the file system has errors, and repairing that the writer still expects to fix them.
 	corrupt, repairing bool
 	// cannotMount means that the writer reports a problem and has not mounted the disk.
@@ -26,6 +28,7 @@ type condition int
 const (
 	blockedUnverified condition = iota
 	blockedWhileCreating
+	blockedByShutdown
 	blockedWriterRemoved
 	blockedWriterDown
 	blockedRepairing
@@ -47,6 +50,8 @@ func judge(f conditionFacts) condition {
 		return blockedUnverified
 	case f.writerDown && f.creating:
 		return blockedWhileCreating
+	case f.writerDown && f.suspended:
+		return blockedByShutdown
 	case f.writerRemoved && !f.hasCurrentCopy:
 		return blockedWriterRemoved
 	case f.writerDown && !f.hasCurrentCopy:

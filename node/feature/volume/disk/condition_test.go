@@ -48,6 +48,11 @@ func TestProtectedNeedsAHealthyWriterAndACurrentCopy(t *testing.T) {
 			want:  blockedRepairing,
 			state: "blocked",
 		},
+		"a writer that is still switched off": {
+			facts: conditionFacts{hasCurrentCopy: true, writerDown: true, suspended: true},
+			want:  blockedByShutdown,
+			state: "blocked",
+		},
 		"a lost writer with a copy": {
 			facts: conditionFacts{hasCurrentCopy: true, writerDown: true, corrupt: true},
 			want:  failingOver,

@@ -93,6 +93,7 @@ func (s *Service) describe(r Record, f state.Facts) DiskInfo {
 		moving:         r.Target != "",
 		writerDown:     writerIsDown(r, f),
 		writerRemoved:  !member,
+		suspended:      rests(s.h.Suspension(), r.Writer, writer.Lost),
 		corrupt:        writer.Status.Corrupt,
 		repairing:      writer.Status.Corrupt && writer.Status.Problem == "",
 		cannotMount:    info.Problem != "" && !writer.Status.Mounted,
@@ -170,6 +171,9 @@ func (s *Service) explain(info *DiskInfo, c condition, r Record, f state.Facts) 
 	case blockedWhileCreating:
 		info.Problem = fmt.Sprintf("%s became unavailable while it was creating the disk: %s", info.Writer, cause)
 		info.Hint = "bring the node back, or remove it"
+	case blockedByShutdown:
+		info.Problem = "its writer " + info.Writer + " has not returned from the shutdown of the cluster"
+		info.Hint = "switch that node on, or stop waiting for it with `piccolo node shutdown --cancel`"
 	case blockedWriterRemoved:
 		info.Problem = "no copy is current, and its writer was removed from the cluster"
 		info.Hint = s.recoveryHint(r, f)

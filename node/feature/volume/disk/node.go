@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	hostdisk "piccolo.io/piccolo/node/host/disk"
+	"piccolo.io/piccolo/node/host/machine"
 )
 
 const (
@@ -40,6 +41,8 @@ type report struct {
 type planned struct {
 	server.Disk
 	Contents versionedContents `json:"contents"`
+	// IdleBoot names a boot in which the node has stopped its containers for good, and must unmount the disk.
+	IdleBoot string `json:"idle_boot,omitempty"`
 }
 
 // versionedContents is a disk's Contents at a Version of its record.
@@ -114,6 +117,7 @@ func ServeNode(n *feature.Node) *server.Client {
 		reporter.update(func(r *report) {
 			contents := map[string]versionedContents{}
 			for _, p := range list {
+				p.Unmount = p.IdleBoot != "" && p.IdleBoot == machine.StartID()
 				disks = append(disks, p.Disk)
 				contents[p.Record.ID] = p.Contents
 				// Restored masters may send older contents, and learn the newer ones from this report.

@@ -43,6 +43,8 @@ type Service struct {
 	mu sync.Mutex
 	// setbacks holds the failures of provision, by task.
 	setbacks map[string]setback
+
+	steady steadyLosses
 }
 
 type versionSeen struct {
@@ -64,6 +66,7 @@ func New(h *feature.Host, places *place.Service) *Service {
 	h.PlanWith(name, func(instances map[string][]workload.Instance) func(string) any {
 		return func(node string) any { return s.plan(node, instances[node]) }
 	})
+	h.UnsyncedVolumes = s.unsynced
 	h.Admit(s.admit)
 	h.Quota(s.checkQuota)
 	const cluster = master.NodesChanged | master.ReportsChanged | master.PlansChanged |
@@ -140,8 +143,12 @@ func (s *Service) facts(r Record) state.Facts {
 		Cluster: s.clusterEpoch(), Now: s.h.Now(), Nodes: map[string]state.Node{},
 		Copies: r.Settings.Copies, MoveAfter: time.Duration(r.Settings.MoveAfter),
 	}
+	suspended := s.h.Suspension().Active()
 	for _, n := range s.h.Cluster.Nodes() {
-		node := state.Node{Lost: n.Lost(), LostFor: max(s.h.Now().Sub(n.LostAt()), 0), Status: s.Status(n.ID, r.ID)}
+		node := state.Node{Lost: n.Lost(), Status: s.Status(n.ID, r.ID)}
+		if !suspended {
+			node.LostFor = s.lostFor(n)
+		}
 		if n.ID == r.Writer && s.h.Outlives(n, r.App) {
 			node.LostFor = -retryDelay // the disk needs no daemon, so keep the failover ahead and look again
 		}
@@ -158,7 +165,9 @@ func (s *Service) stepDisks(ctx context.Context, w records.Writer) (again time.D
 	seen := map[string]versionSeen{}
 	for _, row := range s.records.All() {
 		r := row.Value
+		before := s.h.Suspension() // the facts may date from a suspension that has just ended
 		f := s.facts(r)
+		lost := f.Nodes[r.Writer].Lost
 		seen[r.ID] = s.seen[r.ID]
 		if seen[r.ID].version != r.Version {
 			seen[r.ID] = versionSeen{version: r.Version, at: time.Now()}
@@ -168,6 +177,7 @@ func (s *Service) stepDisks(ctx context.Context, w records.Writer) (again time.D
 
 		var err error
 		switch {
+		case rests(before, r.Writer, lost), rests(s.h.Suspension(), r.Writer, lost):
 		case !r.Deleted():
 			next, wait := s.step(r, f)
 			again = loop.Earlier(again, wait)
@@ -383,7 +393,7 @@ func (s *Service) plan(node string, instances []workload.Instance) any {
 		}
 		d.StopGrace = stopGrace(r.ID, instances)
 		contents := versionedContents{App: r.App, Version: r.Version, Contents: r.Contents}
-		disks = append(disks, planned{Disk: d, Contents: contents})
+		disks = append(disks, planned{Disk: d, Contents: contents, IdleBoot: s.h.Suspension().Idle[node]})
 	}
 	return disks
 }

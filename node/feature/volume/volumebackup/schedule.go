@@ -273,6 +273,10 @@ func (st *state) late(t task, now time.Time) bool {
 
 // step attempts the task that has been due for the longest time, and returns the delay until the next step.
 func (s *Service) step(ctx context.Context, l *lane) (again time.Duration) {
+	if s.h.Suspension().Active() {
+		s.suspendedAt.Store(new(time.Now()))
+		return 0
+	}
 	all := slices.DeleteFunc(s.tasks(), func(t task) bool { return s.laneOf(t) != l })
 
 	// Forget the tasks that are gone, and all of them in a new term, because another leader may have made backups.
@@ -494,6 +498,8 @@ func (s *Service) statuses(tasks []task) []Status {
 }
 
 func (s *Service) alerts() (out []workload.Alert) {
+	suspendedAt := s.suspendedAt.Load()
+	catchingUp := suspendedAt != nil && time.Since(*suspendedAt) < minGrace
 	for _, t := range s.tasks() {
 		raise := func(kind string, severity workload.Severity, text, hint string) {
 			out = append(out, workload.Alert{
@@ -506,7 +512,7 @@ func (s *Service) alerts() (out []workload.Alert) {
 				hint := cmp.Or(st.hint, "it is retried automatically")
 				raise(alertFailed, workload.SeverityWarning, "failed: "+st.Error, hint)
 			}
-			if st.late(t, time.Now()) {
+			if st.late(t, time.Now()) && !catchingUp {
 				raise(alertStale, workload.SeverityError, "is overdue", "run `piccolo backup status` to see the cause")
 			}
 		})

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
@@ -31,6 +32,9 @@ type Service struct {
 	targets *records.Set[record]
 	oldCAs  *records.Direct[[]byte]
 	readers readers
+	// suspendedAt is when the schedule last waited for a shutdown of the cluster. The backups that became overdue while
+	// the cluster was off get minGrace before they raise an alert.
+	suspendedAt atomic.Pointer[time.Time]
 
 	mu               sync.Mutex
 	plain, protected *lane

@@ -35,6 +35,8 @@ type Disk struct {
 	Dirs []Dir `json:"dirs,omitempty"`
 	// StopGrace is the longest time that a container which uses the disk on this node may take to stop.
 	StopGrace topology.Duration `json:"stop_grace,omitempty"`
+	// Unmount makes the writer unmount the disk and send its last writes, as for a move. The record does not change.
+	Unmount bool `json:"unmount,omitempty"`
 	// Remove deletes the node's image and history. Only Record.ID matters then.
 	Remove bool `json:"remove,omitempty"`
 }

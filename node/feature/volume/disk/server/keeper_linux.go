@@ -53,6 +53,11 @@ type keeper struct {
 // endsEpoch reports whether the disk's record ends the given epoch.
 func (d Disk) endsEpoch(epoch uint64) bool { return d.Record.Asking == 0 && d.Record.Epoch > epoch }
 
+// releases reports whether the writer must unmount the disk and drain it. r is the record that it has applied.
+func (d Disk) releases(r state.Record) bool {
+	return r.Phase == state.Releasing || d.Unmount && r.Phase != state.Creating
+}
+
 // desired returns the disk as the daemon last applied it, and whether it must keep running.
 func (k *keeper) desired() (Disk, bool) {
 	k.mu.Lock()
@@ -103,7 +108,7 @@ func (k *keeper) view() view {
 	v := view{Status: state.Status{Failed: keep && problem != "" && want.Record.Writer == k.node}}
 	if engine != nil {
 		v = view{Status: engine.Status(), Record: engine.Record(), Size: engine.Size()}
-		v.Serve = keep && v.Record.Writer == k.node && v.Record.Phase != state.Releasing
+		v.Serve = keep && v.Record.Writer == k.node && !want.releases(v.Record)
 		v.Ready = v.Serve && engine.Ready() && !want.endsEpoch(v.Record.Epoch)
 		if names := repairSnapshots(engine.Log().History()); len(names) > 0 {
 			v.Status.Repaired = names[len(names)-1]
@@ -254,7 +259,7 @@ func (k *keeper) applyRecords(ctx context.Context, engine *mirror.Disk) {
 		}
 		scope, cancel := context.WithCancel(ctx)
 		if _, d := k.engineAndDevice(); d == nil {
-			draining.Go(func() { k.drain(scope, engine) })
+			draining.Go(func() { k.drain(scope, engine, want) })
 		}
 		select {
 		case <-ctx.Done():
@@ -266,9 +271,9 @@ func (k *keeper) applyRecords(ctx context.Context, engine *mirror.Disk) {
 }
 
 // drain waits until the copies of a released disk have every write, and reports that.
-func (k *keeper) drain(ctx context.Context, engine *mirror.Disk) {
+func (k *keeper) drain(ctx context.Context, engine *mirror.Disk, want Disk) {
 	r := engine.Record()
-	if r.Writer != k.node || r.Phase != state.Releasing {
+	if r.Writer != k.node || !want.releases(r) {
 		return
 	}
 	for engine.Drain(ctx) != nil {
@@ -277,7 +282,7 @@ func (k *keeper) drain(ctx context.Context, engine *mirror.Disk) {
 		}
 	}
 	k.update(func() {
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && k.device == nil {
 			k.drained = r.Version
 		}
 	})
@@ -401,5 +406,8 @@ func (k *keeper) connect(d *device, engine *mirror.Disk) {
 			k.failDevice()
 		}
 	}
-	k.update(func() { k.device = d })
+	k.update(func() {
+		k.device = d
+		k.drained = 0
+	})
 }
