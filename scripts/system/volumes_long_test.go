@@ -100,7 +100,8 @@ func TestMovingPostgreSQL(t *testing.T) {
 	s.on, s.other = s.other, s.on
 	s.answers()
 	s.expect(s.on, ok(), "podman", "exec", "--user=postgres", s.container(), "pg_amcheck", "--install-missing", "--heapallindexed", "postgres")
-	s.expect(s.on, ok(`^_data\n$`), "ls", shopVolume)
+	s.expect(s.other, ok(`^_data\n$`), "ls", shopVolume) // the failed moves to it have left nothing
+	s.expect(s.on, ok(`^_data\n_data\.piccolo-old-\S+\n$`), "ls", shopVolume)
 
 	t.Log("the old copy is used only on request")
 	s.sql("drop table t")
