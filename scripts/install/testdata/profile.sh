@@ -118,9 +118,9 @@ check_path_of_protected_volume() (
   test "$(in_data 'cat notes/a && stat -c "%U %a %Y" notes/a')" = $'first\npostgres 640 1000000000'
   replaced=$(piccolo volume show pgdata | awk '$1 == "Replaced" && $2 ~ /-part$/ { print $2 }')
   test "$(piccolo volume export pgdata - --replaced "$replaced" | tar -xO ./notes/a)" = second
-  piccolo volume rm pgdata --old --yes
+  piccolo volume rm home/pgdata --old --yes
   test -z "$(piccolo volume show pgdata | grep 'Replaced.*-part')"
-  piccolo volume snapshot pgdata notes --rm
+  piccolo volume snapshot home/pgdata notes --rm
 )
 
 # check_copies_are_deleted kills the daemon under a command that runs on a copy of the broker's backup.
