@@ -29,6 +29,7 @@ func (a *app) commands() []kit.Command {
 			a.cluster.StatusCommand(),
 			a.cluster.UICommand(),
 			a.apps.DeployCommand(),
+			a.apps.SettleCommand(),
 			a.apps.ConvertCommand(),
 		},
 		a.apps.AppCommands(),

@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -176,4 +178,22 @@ func TestClientWithoutFetchedProjectsIsRefused(t *testing.T) {
 	c.WantError(err, api.KindConflict, "would remove the files that were not fetched")
 	_, err = api.DeployApp.Run(api.WithClientFormat(t.Context(), 5), c.Service.Router, auth.Admin("anna"), request)
 	c.Must(err)
+}
+
+func TestNewAppNeedsAFlagToStartWithoutDockersData(t *testing.T) {
+	farm := startProjectCluster(t).checkout("farm")
+	farm.save("compose.yaml", "services: {db: {image: 'localhost/db:1', volumes: ['rows:/data']}}\nvolumes: {rows: }\n")
+	docker := http.NewServeMux()
+	for path, answer := range map[string]string{"/containers/json": "[]", "/volumes/farm_rows": `{"Name": "farm_rows"}`} {
+		docker.HandleFunc("GET "+path, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, answer) })
+	}
+	stop, err := serveAt(strings.TrimPrefix(farm.env["DOCKER_HOST"], "unix://"), docker)
+	runtest.OK(t, err)
+	defer stop()
+
+	farm.expect("up -d --yes "+farm.path, 4, "", "would start without it: volume farm_rows")
+	farm.expect("up -d "+farm.path, 4, "", "run `sudo -E piccolo up --from-docker`; to start without it, add --from-docker=false")
+	farm.expect("up --from-docker --pull always "+farm.path, 2, "", "flag --pull cannot be used with --from-docker")
+	farm.expect("up -d --from-docker=false "+farm.path, 0, "revision 1", "")
+	farm.expect("up -d "+farm.path, 0, "unchanged", "")
 }

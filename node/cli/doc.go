@@ -15,7 +15,7 @@
 //   - boardcmd acts on a machine, and runs the daemon.
 //   - adapter runs the commands that features declare.
 //
-// They build on kit (connection, contexts, input, output and errors), settings and display.
+// They build on kit (connection, contexts, input, output and errors), settings, display and dockerhost.
 //
 // The tests of these packages are here, because a test binary of each would link etcd and Podman once more. Some of
 // their functions are exported only for these tests.

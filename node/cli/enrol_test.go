@@ -63,6 +63,7 @@ func newBench(t *testing.T) *bench {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	b := &bench{t: t, dir: dir, daemon: newFakeServer(), env: map[string]string{
 		"PICCOLO_CONFIG": filepath.Join(dir, "piccolo.yaml"), "PICCOLO_RUN_DIR": filepath.Join(dir, "run"), "PICCOLO_DATA_DIR": filepath.Join(dir, "data"), "HOME": dir,
+		"DOCKER_HOST": "unix://" + filepath.Join(dir, "docker.sock"),
 	}}
 	b.write("piccolo.yaml", "data_dir: "+b.env["PICCOLO_DATA_DIR"]+"\n")
 	b.service = &fakeService{bench: b}

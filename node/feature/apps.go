@@ -53,6 +53,7 @@ type Images interface {
 	FindImage(ref string) (found workload.Image, ok bool)
 	SameImage(a, b workload.Image) bool
 	Resolve(ctx context.Context, r imageref.Ref) (workload.Image, error)
+	PutImage(ctx context.Context, i workload.Image) (workload.Image, bool, error)
 	Repin(s *workload.Service, to workload.Image) error
 }
 

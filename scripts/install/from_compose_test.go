@@ -3,10 +3,8 @@
 package install
 
 import (
-	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -18,18 +16,18 @@ import (
 const farmOnDocker = `printf %s "$1" >compose.yaml; printf %s "$2" >~/admin.token
 mkdir mosquitto site; echo secret >db-password; chmod 644 db-password
 printf 'listener 1883\nallow_anonymous true\npersistence true\npersistence_location /mosquitto/data/\n' >mosquitto/mosquitto.conf
-docker compose up --wait
+docker compose --progress quiet up --wait
 docker compose exec -T db psql -U postgres -c 'CREATE TABLE readings AS SELECT 21.5 AS celsius'
 docker compose exec -T mqtt mosquitto_pub -t barn/door -m closed -r -q 1
-docker compose exec -T web sh -c 'echo Welcome to the farm >/var/www/html/index.html'
+docker compose exec -T web sh -c 'echo Welcome to the farm >/usr/share/nginx/html/index.html'
 `
 
-// withDataDirectory adds a second database and some uploads to the page's project. Both are in ./data, and come along as
-// project files.
+// withDataDirectory adds a second database and some uploads to the page's project. Both are in ./data.
 const withDataDirectory = `cat >compose.override.yaml <<END
 services:
   ledger:
     extends: {file: compose.yaml, service: db}
+    restart: "no"
     volumes: [./data/postgres:/var/lib/postgresql/data]
   web:
     volumes: [./data/uploads:/uploads]
@@ -37,7 +35,7 @@ END
 mkdir -p data/postgres data/uploads; echo first >data/uploads/title
 for n in $(seq 20); do echo "page $n" >data/uploads/$n.md; head -c 50000 /dev/urandom >data/uploads/$n.jpg; done
 (cd data/uploads; sha256sum *.md *.jpg) >~/uploads.sums
-docker compose up --wait ledger
+docker compose --progress quiet up --wait
 docker compose exec -T ledger psql -U postgres -c 'CREATE TABLE sales AS SELECT generate_series(1, 1000) AS n'
 `
 
@@ -59,49 +57,55 @@ piccolo exec -i web sh -c 'cd /uploads; sha256sum --quiet -c' <~/uploads.sums
 test -z "$(databaseFiles | comm -13 - ~/database.files)"
 test "$(piccolo exec ledger psql -AtU postgres -c 'SELECT count(DISTINCT n) FROM sales')" = 2000
 test "$(piccolo exec db psql -AtU postgres -c 'TABLE readings')" = 21.5
-test "$(piccolo exec web cat /var/www/html/index.html)" = 'Welcome to the farm'
+test "$(piccolo exec web cat /usr/share/nginx/html/index.html)" = 'Welcome to the farm'
 `
 
-// TestFromCompose follows docs/from-compose.md on a Docker host beside a cluster of two nodes. The lab has no internet
-// access, so Debian's PostgreSQL, Mosquitto and nginx replace the official images.
+// varying matches what differs between the page and the lab: spaces, sizes, times and the names of nodes.
+var varying = regexp.MustCompile(`\s+|[\d.]+( ?[KMG]?i?B|m?s)\b|\b(pi|board)\d|10\.\d+\.0\.\d+`)
+
+// TestFromCompose follows docs/from-compose.md on a Docker host beside a cluster of two nodes. The lab's registry
+// serves Debian's PostgreSQL, Mosquitto and nginx under the names of the official images.
 func TestFromCompose(t *testing.T) {
-	page, pageErr := os.ReadFile("../../docs/from-compose.md")
-	entrypoint, scriptErr := os.ReadFile("../../testdata/iot/db.sh")
-	found, imageErr := exec.Command("../lab/images", "real").Output()
-	if err := errors.Join(pageErr, scriptErr, imageErr); err != nil {
+	page, err := os.ReadFile("../../docs/from-compose.md")
+	if err != nil {
 		t.Fatal(err)
 	}
 	if words := len(strings.Fields(string(page))); words > 800 {
 		t.Errorf("the page has %d words, want at most 800", words)
 	}
-	const standIn = "localhost/real:1\n    command: "
-	text := strings.NewReplacer("10.0.0.", "10.77.0.", "/usr/share/nginx/html", "/var/www/html", " debian ", " localhost/real:1 ",
-		"docker.io/library/postgres:17", standIn+fmt.Sprintf("[sh, -c, %q]\n    stop_signal: SIGINT", strings.ReplaceAll(string(entrypoint), "$", "$$")),
-		"docker.io/library/eclipse-mosquitto:2", standIn+"[sh, -c, 'chown mosquitto /mosquitto/data; exec mosquitto -c /mosquitto/config/mosquitto.conf']",
-		"docker.io/library/nginx:stable", standIn+"[nginx, -g, 'daemon off;']",
-	).Replace(string(page))
+	// The test is root, and has no terminal.
+	text := strings.NewReplacer("10.0.0.", "10.77.0.", "$ sudo -E piccolo up --from-docker", "$ piccolo up --from-docker --yes",
+		"Move farm to the cluster? [y/N] y\n", "").Replace(string(page))
 	blocks := regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(text, -1)
 
-	l, image := newLaptop(t, "trixie", "trixie"), strings.TrimSpace(string(found))
-	l.must("install", "pi@"+l.Board(1).Address(), "pi@"+l.Board(2).Address())
-	l.must("image", "push", image)
+	l := newLaptop(t, "trixie", "trixie")
 	host := l.Add(lab.Options{Base: "docker"})
-	host.Exec("sh", "-ec", "systemctl is-system-running --wait >/dev/null || :; systemctl start docker; mkdir /root/farm")
-	l.pipe(image, host, "docker load")
+	moveTags := l.serveImages()
+	l.must("install", "pi@"+l.Board(1).Address(), "pi@"+l.Board(2).Address())
+	host.Exec("sh", "-ec", `systemctl is-system-running --wait >/dev/null || :; mkdir -p /root/farm /etc/docker
+		echo "$1" >/etc/docker/daemon.json; systemctl restart docker`,
+		"sh", fmt.Sprintf(`{"registry-mirrors": ["http://%s"], "insecure-registries": [%[1]q]}`, registryAddress))
 	l.pipe(os.Getenv(programVariable), host, "cat >/usr/local/bin/piccolo; chmod +x /usr/local/bin/piccolo")
 	shell := func(script string, args ...string) []string {
 		return append([]string{"env", "-C", "/root/farm", "HOME=/root", "bash", "-eo", "pipefail", "-c", script, "bash"}, args...)
 	}
 	host.Exec(shell(farmOnDocker, blocks[0][1], l.Board(1).Exec("cat", "/var/lib/piccolo/admin.token"))...)
 	host.Exec(shell(withDataDirectory)...)
+	moveTags() // the app starts only with the images that Docker has
 
 	for _, block := range blocks[1:] {
 		for _, step := range strings.Split("\n"+block[1], "\n$ ")[1:] {
 			lines := strings.Split(strings.TrimSpace(step), "\n")
-			o := host.Do(shell(lines[0])...)
-			t.Logf("$ %s\n%s%s", lines[0], o.Err, o.Out)
-			if want := strings.Join(lines[1:], "\n"); o.Code != 0 || !strings.Contains(o.Out, want) {
-				t.Fatalf("exit code %d, want 0 and %q", o.Code, want)
+			o := host.Do(shell("exec 2>&1; " + lines[0])...)
+			t.Logf("$ %s\n%s", lines[0], o.Out)
+			if o.Code != 0 {
+				t.Fatalf("exit code %d, want 0", o.Code)
+			}
+			for _, want := range lines[1:] {
+				want, _, _ = strings.Cut(want, "…")
+				if !strings.Contains(varying.ReplaceAllString(o.Out, ""), varying.ReplaceAllString(want, "")) {
+					t.Errorf("the output lacks %q", want)
+				}
 			}
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"path"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"piccolo.io/piccolo/scripts/lab"
@@ -39,26 +40,34 @@ var entrypoints = map[string]string{
 	"nginx:stable":        "scripts/install/testdata/nginx.sh",
 }
 
-// serveImages stands in for the default registry, because the lab has no internet access.
-func (l *laptop) serveImages() {
+// serveImages stands in for the default registry, because the lab has no internet access. After a call of moveTags,
+// each tag names a newer image, which fails to start.
+func (l *laptop) serveImages() (moveTags func()) {
+	const newer = "?newer"
+	var moved atomic.Bool
 	layerDigest, layer := l.openLayer()
 	documents := map[string][]byte{} // by the path of their URL
 	for image, script := range entrypoints {
-		command, err := json.Marshal([]string{"sh", "-c", l.source(script)})
-		l.check(err)
-		config := fmt.Appendf(nil, configFormat, runtime.GOARCH, layerDigest, command)
-		manifest := fmt.Appendf(nil, manifestFormat,
-			manifestType, digestOf(config), len(config), layerDigest, layer.Size())
 		name, tag, _ := strings.Cut(image, ":")
 		repository := "/v2/library/" + name
-		documents[repository+"/manifests/"+tag] = manifest
-		documents[repository+"/manifests/"+digestOf(manifest)] = manifest
-		documents[repository+"/blobs/"+digestOf(config)] = config
+		for version, text := range map[string]string{"": l.source(script), newer: "exit 1"} {
+			command, err := json.Marshal([]string{"sh", "-c", text})
+			l.check(err)
+			config := fmt.Appendf(nil, configFormat, runtime.GOARCH, layerDigest, command)
+			manifest := fmt.Appendf(nil, manifestFormat,
+				manifestType, digestOf(config), len(config), layerDigest, layer.Size())
+			documents[repository+"/manifests/"+tag+version] = manifest
+			documents[repository+"/manifests/"+digestOf(manifest)] = manifest
+			documents[repository+"/blobs/"+digestOf(config)] = config
+		}
 	}
 	listener, err := lab.ListenIn(l.SwitchNamespace(), registryAddress)
 	l.check(err)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		document, found := documents[r.URL.Path]
+		if later, isTag := documents[r.URL.Path+newer]; isTag && moved.Load() {
+			document = later
+		}
 		switch {
 		case found:
 			if strings.Contains(r.URL.Path, "/manifests/") {
@@ -79,6 +88,7 @@ func (l *laptop) serveImages() {
 		b.Exec("mkdir", "-p", "/etc/containers/registries.conf.d")
 		b.WriteFile("/etc/containers/registries.conf.d/lab.conf", redirect)
 	}
+	return func() { moved.Store(true) }
 }
 
 // openLayer returns the only layer of the lab's image with Debian's programs.

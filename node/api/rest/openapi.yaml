@@ -277,6 +277,82 @@ paths:
       summary: Compare two revisions of an app
       tags: [apps]
       x-permission: apps:read
+  /api/v1/apps/{app}/intake/commit:
+    post:
+      description: Puts the staged files in their places, and keeps what was there as old copies. The services that mount the parts then start only on their nodes.
+      operationId: commitIntake
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/IntakeRequest'}}}
+        required: true
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Make the uploaded files the data of a new app
+      tags: [apps]
+      x-permission: volumes:intake
+  /api/v1/apps/{app}/intake/discard:
+    post:
+      description: Deletes the staged files of the parts, and the empty volumes that were created for them. Of the committed files, it deletes only anonymous volumes that no container has had.
+      operationId: discardIntake
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/IntakeRequest'}}}
+        required: true
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Delete the uploaded files of an app that was not deployed
+      tags: [apps]
+      x-permission: volumes:intake
+  /api/v1/apps/{app}/intake/files:
+    post:
+      description: Extracts an archive beside the place of a part, and syncs it. After an error, the part has no staged files.
+      operationId: stageIntake
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`continue` applies the archive to what earlier uploads have staged.', in: query, name: continue, schema: {type: boolean}}
+      requestBody:
+        content: {application/octet-stream: {schema: {format: binary, type: string}}}
+        required: true
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Upload files of a new app
+      tags: [apps]
+      x-permission: volumes:intake
+  /api/v1/apps/{app}/intake/pull:
+    post:
+      description: Brings a node an image before its app is deployed.
+      operationId: pullForIntake
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/IntakePull'}}}
+        required: true
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Pull an image of a new app
+      tags: [apps]
+      x-permission: volumes:intake
+  /api/v1/apps/{app}/intake/survey:
+    post:
+      description: Reports what the nodes have in the places of a future app's data, and which images its names would select. It changes nothing.
+      operationId: surveyIntake
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/IntakeRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/IntakeSurvey'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Check where the data of a new app would go
+      tags: [apps]
+      x-permission: volumes:intake
   /api/v1/apps/{app}/paths:
     get:
       description: Lists the host paths at which the nodes have data of an app, even if the app was removed.
@@ -3881,6 +3957,62 @@ components:
         stop_mark: {type: integer}
         unwritten: {description: '`unwritten` lists those of them that the node watches, and to which nothing has been written.', items: {type: string}, type: array}
       required: [id, app, service, slot, revision, image, state, since, exit_code, restarts, failures]
+      type: object
+    IntakeImage:
+      additionalProperties: false
+      description: The image that a deploy would use for a name.
+      properties:
+        digest: {description: '`digest` is empty if neither the cluster nor a registry has the image.', type: string}
+        pinned: {type: boolean}
+        pushed: {description: '`pushed` means that the cluster stores it, and `pinned` that an earlier deploy has fixed the digest of the name.', type: boolean}
+      type: object
+    IntakePart:
+      additionalProperties: false
+      description: A volume or a path of the future app, on one node.
+      properties:
+        delivery: {description: '`delivery` is set for a project path once its list of delivered files is staged.', type: string}
+        file: {description: '`file` means that the part is a single file.', type: boolean}
+        key: {description: '`key` identifies a named volume or a path in the cluster. An anonymous volume has `service` and `target` instead.', type: string}
+        labels: {additionalProperties: {type: string}, type: object}
+        node: {description: '`node` is the ID of the node.', type: string}
+        path: {type: string}
+        service: {type: string}
+        staging: {description: '`staging` names the staged files with letters and digits. Without it, the part only ties its services to the node.', type: string}
+        target: {type: string}
+        volume: {description: 'Exactly one of `volume`, a Podman name, and `path` is set. `labels` are those of a new volume.', type: string}
+      required: [node]
+      type: object
+    IntakePlace:
+      additionalProperties: false
+      description: What a node has in the place of a part.
+      properties:
+        free: {description: '`free` is the space on its disk in bytes, and `free_files` the number of free inodes if that is known.', type: integer}
+        free_files: {type: integer}
+        holds: {description: '`holds` is empty, "leftover", "shared" or "foreign". The last two are never replaced.', type: string}
+      type: object
+    IntakePull:
+      additionalProperties: false
+      description: Names an image that a node is going to need.
+      properties:
+        digest: {description: '`digest` selects a version in the registry. A name that the cluster does not know yet is pinned to it.', type: string}
+        image: {description: '`image` is the name in the Compose file, and `platform` the service''s platform if it has one.', type: string}
+        node: {description: '`node` is the ID of the node.', type: string}
+        platform: {type: string}
+      required: [node, image]
+      type: object
+    IntakeRequest:
+      additionalProperties: false
+      description: Lists the parts of an app that does not exist yet.
+      properties:
+        images: {description: '`images` lists the names to look up. Only a survey has it.', items: {type: string}, type: array}
+        parts: {items: {$ref: '#/components/schemas/IntakePart'}, type: array}
+      type: object
+    IntakeSurvey:
+      additionalProperties: false
+      description: Has an entry for each part and each image of a request, in their order.
+      properties:
+        images: {items: {$ref: '#/components/schemas/IntakeImage'}, type: array}
+        places: {items: {$ref: '#/components/schemas/IntakePlace'}, type: array}
       type: object
     Island:
       additionalProperties: false

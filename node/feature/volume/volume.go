@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/datacopy"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/history"
+	"piccolo.io/piccolo/node/feature/volume/intake"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/feature/volume/volumebackup"
@@ -68,6 +69,7 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, deploy.CompareFiles, s.compareFiles)
 	op.HandleAction(h.Router, deploy.PrepareFiles, s.prepareFiles)
 	op.HandleAction(h.Router, deploy.ConvertPath, s.convertPath)
+	intake.Serve(h, s.places, s.anonymous, s.checkPathNotShared)
 	h.APIHooks.CheckRollback = s.checkRollback
 	op.Handle(h.Router, Remove, s.remove)
 	s.backups = volumebackup.Serve(h, s.places, s.disks)

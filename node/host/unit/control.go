@@ -94,20 +94,34 @@ func Revive(ctx context.Context, name string) error {
 	return nil
 }
 
+// addedDir has the services that Add installs.
+const addedDir = "/etc/systemd/system"
+
 // Add installs and enables another service. The change is durable when Add returns.
 func Add(ctx context.Context, name string, text []byte) error {
-	const dir = "/etc/systemd/system"
-	err := write(filepath.Join(dir, name), text)
+	err := write(filepath.Join(addedDir, name), text)
 	if err == nil {
 		err = machineManager{}.Enable(ctx, name, true)
 	}
 	if err == nil {
-		err = errors.Join(disk.SyncDir(dir), disk.SyncDir(filepath.Join(dir, "multi-user.target.wants")))
+		err = errors.Join(disk.SyncDir(addedDir), disk.SyncDir(filepath.Join(addedDir, "multi-user.target.wants")))
 	}
 	if err != nil {
 		return fmt.Errorf("install %s: %w", name, err)
 	}
 	return nil
+}
+
+// Remove reverses Add. It does not stop the service, which may therefore remove itself.
+func Remove(ctx context.Context, name string) error {
+	path := filepath.Join(addedDir, name)
+	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err := errors.Join(machineManager{}.Enable(ctx, name, false), os.Remove(path)); err != nil {
+		return fmt.Errorf("remove %s: %w", name, err)
+	}
+	return Reload(ctx)
 }
 
 // RunOnce runs a command as an unrestricted transient service and waits for it to exit. If the command fails, the error

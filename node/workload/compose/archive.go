@@ -126,11 +126,20 @@ func (a archive) importSize() (int64, error) {
 }
 
 // list describes the files.
-func (a archive) list() (tree.Tree, error) {
+func (a archive) list() (tree.Tree, error) { return a.listBesides(nil) }
+
+// listBesides is like list, but does not read a file that still has the size, time and mode of its entry in known.
+func (a archive) listBesides(known tree.Tree) (tree.Tree, error) {
 	files := tree.Tree{}
 	return files, a.walk(func(h *tar.Header, file string) error {
 		if h.Size == 0 {
 			return files.Add(h, bytes.NewReader(nil))
+		}
+		e := known[h.Name]
+		unchanged := e.Size == h.Size && e.Time == h.ModTime.Unix() && int64(e.Mode) == h.Mode&0o7777
+		if e.IsFile() && unchanged {
+			files[h.Name] = e
+			return nil
 		}
 		f, err := os.Open(file)
 		if err != nil {

@@ -56,6 +56,9 @@ func Identify(o Options) (Identity, error) {
 	return Identity{App: appName(loader.NormalizeProjectName(cmp.Or(name, written, p.name))), Services: services}, nil
 }
 
+// ServiceName returns the cluster name for a service's name in a Compose file.
+func ServiceName(written string) string { return clusterName(written) }
+
 // appName returns the cluster name for a project name.
 func appName(project string) string { return strings.Trim(strings.ReplaceAll(project, "_", "-"), "-") }
 

@@ -88,6 +88,8 @@ type Result struct {
 	Conversions []Conversion
 	// Mounted lists the project paths that the selected services mount.
 	Mounted []MountedPath
+	// ComposeName is the name that Docker Compose gives the project.
+	ComposeName string
 	// OwnName means that the user has named the app. Otherwise it is named after its directory.
 	OwnName bool
 	// Builds lists the images to build first, sorted by service.
@@ -178,6 +180,9 @@ func Load(ctx context.Context, o Options) (Result, error) {
 	r.Layered = p.layered
 	r.Conversions = p.conversions
 	r.OwnName = p.hasOwnName()
+	if p.compose != nil {
+		r.ComposeName = p.compose.Name
+	}
 	r = p.narrowed(r, o)
 	r.Project = p.collect(r.Selected)
 	return r, nil

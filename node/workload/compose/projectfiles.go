@@ -63,7 +63,7 @@ func (s *service) bring(m workload.Mount, rel string) {
 	switch info, err := s.folder.stat(m.Source); {
 	case s.space.isWritten(rel), err != nil && s.space.root(rel) != "":
 		m = s.mountOwn(m, rel)
-		if own := workload.OwnPath(s.app.Name, ownName(s.space.root(rel))); s.space.isLeftOver(own) {
+		if own := workload.OwnPath(s.app.Name, ownName(s.space.root(rel))); s.space.isLeftOver(own) && !s.space.Copied {
 			s.warnAlways(written(rel)+" already exists in the cluster, "+
 				"so the service gets those files and the project's edits",
 				"`piccolo volume rm` deletes the files of a removed app", at...)
@@ -220,10 +220,13 @@ func (s *service) uploadedFiles(value any) bool {
 }
 
 // local returns the path on this machine that a bind mount's source stands for.
-func (p *project) local(source string) string {
-	if rest, ok := strings.CutPrefix(source, workload.OwnPath(p.app.Name, "")); ok {
+func (p *project) local(source string) string { return Result{App: p.app, Dir: p.dir}.Local(source) }
+
+// Local returns the path on this machine that the source of one of the app's bind mounts stands for.
+func (r Result) Local(source string) string {
+	if rest, ok := strings.CutPrefix(source, workload.OwnPath(r.App.Name, "")); ok {
 		name, inner, _ := strings.Cut(rest, "/")
-		return filepath.Join(p.dir, projectPath(name), inner)
+		return filepath.Join(r.Dir, projectPath(name), inner)
 	}
 	return source
 }

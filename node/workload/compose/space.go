@@ -26,6 +26,9 @@ type Past struct {
 	InChildren bool
 	// Layers means that the caller supports Result.Layered.
 	Layers bool
+	// Copied means that the caller copies the writable paths to the nodes itself, whatever their size. Load does not
+	// read them; see Writable.ListCopied.
+	Copied bool
 	// Partial means that the project may lack the read-only paths that were uploaded before, as a file in the console's
 	// editor does. Their services keep those uploads.
 	Partial bool

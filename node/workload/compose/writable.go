@@ -9,10 +9,12 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"go.yaml.in/yaml/v4"
 
@@ -35,6 +37,8 @@ type Writable struct {
 	// Secret has all the files. Its Content is nil if they do not fit, or if the project lacks the path.
 	Secret File
 	files  archive
+	// listed is when the last call of ListCopied began.
+	listed time.Time
 }
 
 // Write writes a tar.gz archive with at least the changed files, or nothing if there are none.
@@ -97,6 +101,25 @@ func (r *Result) Relist() {
 	}
 }
 
+// ListCopied sets Files for Past.Copied. A second call reads only the files that have changed, so make the first one
+// while the services still run. It fails for a path that is too large for deliveries.
+func (w *Writable) ListCopied(now time.Time) error {
+	if w.files.adjust == nil { // the project lacks the path
+		return nil
+	}
+	if _, err := w.files.importSize(); errors.Is(err, errTooLarge) {
+		return err
+	}
+	// A time has whole seconds, so a file that was written just before it was read may have changed unnoticed.
+	settled := w.listed.Add(-2 * time.Second).Unix()
+	known := maps.Clone(w.Files)
+	maps.DeleteFunc(known, func(_ string, e tree.Entry) bool { return e.Time >= settled })
+	var err error
+	w.listed = now
+	w.Files, err = w.files.listBesides(known)
+	return err
+}
+
 // setDelivery reports whether the spec mounts own or a part of it.
 func setDelivery(spec *workload.ContainerSpec, own, delivery string) (found bool) {
 	for n, m := range spec.Mounts {
@@ -138,6 +161,10 @@ func (s *service) addWritable(root, target string, current bool) (secret string,
 		return "", nil
 	}
 	w.files = archive{s.dir, root, s.space.nested(root), s.ownership(root)}
+	if s.space.Copied {
+		s.writable = append(s.writable, w)
+		return "", nil
+	}
 	content, err := w.files.secret()
 	var size int64
 	if err == nil {

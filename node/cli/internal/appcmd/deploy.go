@@ -44,6 +44,7 @@ func (a *Commands) DeployCommand() kit.Command {
 			"piccolo up --no-deps --force-recreate web",
 			"piccolo deploy -f compose.yaml -f compose.prod.yaml",
 			"piccolo deploy --dry-run",
+			"sudo piccolo up --from-docker",
 			"piccolo deploy -p shop --detach < compose.yaml -f -",
 			"piccolo deploy -p shop --from https://git.example.org/team/ops --branch main --path shop",
 		},
@@ -71,7 +72,13 @@ func (a *Commands) DeployCommand() kit.Command {
 			&ucli.BoolFlag{
 				Name:    "yes",
 				Aliases: []string{"y"},
-				Usage:   "undo a rollback, a scale or a change made elsewhere without asking",
+				Usage:   "undo a rollback, a scale or a change made elsewhere, or move from Docker, without asking",
+			},
+			&ucli.BoolFlag{
+				Name: fromDockerFlag,
+				Usage: "move the project that Docker runs on this machine, with its data; " +
+					"add =false to deploy without that data",
+				DisableDefaultText: true,
 			},
 			&ucli.BoolFlag{
 				Name:  "convert-paths",
@@ -86,6 +93,9 @@ func (a *Commands) DeployCommand() kit.Command {
 func (a *Commands) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
 	a.remarks = &remarks{}
 	defer a.printRemarks(c.Context, conn)
+	if c.Bool(fromDockerFlag) {
+		return a.deployFromDocker(c, conn, files)
+	}
 	if slices.ContainsFunc(fromFlags(), func(f ucli.Flag) bool { return c.IsSet(f.Names()[0]) }) {
 		return a.deployFrom(c, conn, files)
 	}
@@ -98,6 +108,9 @@ func (a *Commands) deploy(c *ucli.Context, conn *client.HTTP, files []string) er
 	}
 	a.selectServices(c, conn, read)
 	if err := a.confirmName(c, conn, read); err != nil {
+		return err
+	}
+	if err := a.confirmWithoutDockerData(c, conn, read); err != nil {
 		return err
 	}
 	if err := a.confirmUndoing(c, conn, read); err != nil {
@@ -194,6 +207,7 @@ func (a *Commands) readCompose(c *ucli.Context, conn *client.HTTP, files []strin
 		}
 		past, err := ask(c.Context, conn, app)
 		past.Convert = c.Bool("convert-paths")
+		past.Copied = c.Bool(fromDockerFlag)
 		homeErr = cmp.Or(homeErr, err)
 		return past
 	}
@@ -290,9 +304,14 @@ func (a *Commands) followChange(c *ucli.Context, conn *client.HTTP, d api.Deploy
 	case err != nil:
 		return err
 	}
+	return a.printSettled(c, conn, settled)
+}
+
+// printSettled prints the result of FollowApp, and returns the error of its verdict.
+func (a *Commands) printSettled(c *ucli.Context, conn *client.HTTP, settled api.AppDetail) error {
 	st := settled.AppStatus
 	now := a.appAfterChange(c.Context, conn, st.Name)
-	err = a.Print(st, func(w io.Writer) {
+	err := a.Print(st, func(w io.Writer) {
 		succeeded := st.State == workload.AppRunning
 		endpoints := a.changeLines(w, now, succeeded)
 		a.settledLine(w, st)

@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/cli/internal/display"
+	"piccolo.io/piccolo/node/cli/internal/dockerhost"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/workload"
@@ -226,4 +227,29 @@ func (a *Commands) preview(ctx context.Context, conn *client.HTTP, read compose.
 		changes = append(changes, f.What)
 	}
 	return a.submit(ctx, conn, app, true, changes...)
+}
+
+// confirmWithoutDockerData asks before a new app starts without the data that Docker has for it on this machine. Files
+// in the cluster are no reason to skip that: after a failed move, they are older than Docker's. --yes is no answer.
+func (a *Commands) confirmWithoutDockerData(c *ucli.Context, conn *client.HTTP, read compose.Result) error {
+	if c.IsSet(fromDockerFlag) || a.kept.Spec.Name != "" {
+		return nil
+	}
+	project, unknown := dockerhost.Find(c.Context, dockerhost.Engines(a.Env.Lookup), read)
+	var effect string
+	if unknown != nil && len(read.App.Data()) > 0 {
+		effect = "Docker may have data of this project, and the app would start without it: " + unknown.Error()
+	} else if unknown == nil && len(project.Data()) > 0 {
+		effect = "Docker has data of this project, and the app would start without it: " +
+			strings.Join(project.Data(), ", ")
+	} else {
+		return nil
+	}
+
+	if _, err := conn.App(c.Context, read.App.Name); err == nil { // the user may not read its project
+		return nil
+	}
+	hint := fmt.Sprintf("to move the project with its data, run `%s`; to start without it, add --%s=false",
+		a.moveCommand(), fromDockerFlag)
+	return a.confirm(c, []string{effect}, hint)
 }

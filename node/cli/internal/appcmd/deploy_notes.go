@@ -105,6 +105,9 @@ func (r *remarks) newNotes(ctx context.Context, conn op.Doer) []compose.Finding 
 // printRemarks ends the collection of remarks, and prints the notes and then the warnings.
 func (a *Commands) printRemarks(ctx context.Context, conn op.Doer) {
 	r := a.remarks
+	if r == nil {
+		return
+	}
 	a.remarks = nil
 	shown := r.notes
 	switch a.Format() {

@@ -132,21 +132,29 @@ func (a *Commands) importFiles(
 		} else if len(d.Missing) > 0 {
 			return api.Invalidf("%s", workload.NotThere(app.Name, d.Missing))
 		}
-		at := slices.IndexFunc(d.Moves, func(m placement.Move) bool {
-			hash, ok := strings.CutPrefix(m.Instance, app.Name+"-"+i.Service+"-1-") // see workload.InstanceID
-			return ok && m.App == app.Name && m.To != "" && !strings.Contains(hash, "-")
-		})
-		if at < 0 {
+		start, ok := firstStart(d, i.Service)
+		if !ok {
 			return api.Conflictf("cannot copy %s: no node would start service %s", i.Source, i.Service).
 				WithHint("run `piccolo deploy --dry-run` to see why")
 		}
 		sending := op.WithProgress(ctx, shown.Show)
-		attempt := func() error { return sendImport(sending, conn, d.Moves[at], i) }
+		attempt := func() error { return sendImport(sending, conn, start, i) }
 		if err := api.Resume(sending, attempt(), attempt); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// firstStart returns the start of a service's first instance in a dry run.
+func firstStart(d api.Deployment, service string) (placement.Move, bool) {
+	for _, m := range d.Moves {
+		hash, ok := strings.CutPrefix(m.Instance, d.App+"-"+service+"-1-") // see workload.InstanceID
+		if ok && m.App == d.App && m.To != "" && !strings.Contains(hash, "-") {
+			return m, true
+		}
+	}
+	return placement.Move{}, false
 }
 
 func sendImport(ctx context.Context, conn *client.HTTP, to placement.Move, i compose.Import) error {

@@ -81,6 +81,11 @@ func (a *Commands) saveProjectBaseline(dir string, project keptproject.Project) 
 	if path == "" || a.projectBaseline(dir, project).Version == project.Changed.Version {
 		return
 	}
+	if info, err := os.Stat(a.ConfigDir()); err == nil {
+		if owner, _ := compose.OwnerOf(info); owner != os.Geteuid() { // `sudo -E` must not leave root's files there
+			return
+		}
+	}
 	parent := filepath.Dir(path)
 	baseline := deploy.BaselineOf(project)
 	baseline.Fetched = isFetched(dir)

@@ -4,16 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
-	"net/url"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -25,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/cli/internal/display"
+	"piccolo.io/piccolo/node/cli/internal/dockerhost"
 	"piccolo.io/piccolo/node/cli/internal/kit"
 	"piccolo.io/piccolo/node/feature/images/archive"
 	"piccolo.io/piccolo/node/host/wake"
@@ -121,7 +117,7 @@ func (a *Commands) pushImages(c *ucli.Context, conn *client.HTTP, args []string)
 		Conn:     conn,
 		From:     c.String("from"),
 		platform: c.String("platform"),
-		name:     c.String("name"),
+		Name:     c.String("name"),
 		Detach:   c.Bool("detach"),
 		Pause:    SendPause,
 	}
@@ -208,10 +204,12 @@ const (
 
 // Pusher uploads images and their blobs to the cluster.
 type Pusher struct {
-	Session              *kit.Session
-	Conn                 *client.HTTP
-	From, platform, name string
-	Detach               bool
+	Session        *kit.Session
+	Conn           *client.HTTP
+	From, platform string
+	// Name, if set, replaces the image's own name.
+	Name   string
+	Detach bool
 	// uploaded is set once a blob was sent. A restored cluster lists images whose blobs it lacks.
 	uploaded bool
 	// Pause is SendPause, or shorter in tests.
@@ -234,7 +232,7 @@ func (p *Pusher) Push(ctx context.Context, arg string) ([]api.ImageStatus, error
 	if err != nil {
 		return nil, api.Invalidf("cannot push %s: %w", arg, err)
 	}
-	if p.name != "" && len(list) > 1 {
+	if p.Name != "" && len(list) > 1 {
 		return nil, api.Invalidf("cannot push %s: --name requires a single image, but the archive contains %d",
 			arg, len(list))
 	}
@@ -259,8 +257,8 @@ func (p *Pusher) Push(ctx context.Context, arg string) ([]api.ImageStatus, error
 func (p *Pusher) names(i archive.Image, own string) ([]string, error) {
 	names := i.Names
 	switch {
-	case p.name != "":
-		names = []string{p.name}
+	case p.Name != "":
+		names = []string{p.Name}
 	case own != "":
 		names = []string{own}
 	case len(names) == 0:
@@ -497,8 +495,6 @@ func (p *Pusher) page(w io.Writer, list []api.ImageStatus) {
 	}
 }
 
-const dockerTimeout = 10 * time.Second
-
 // Engine is a local container engine that stores images.
 type Engine interface {
 	Name() string
@@ -513,12 +509,8 @@ type Engine interface {
 // Engines returns the local engines in search order.
 func Engines(a *kit.Session) []Engine {
 	list := []Engine{podmanCommand{}}
-	if host, _ := a.Env.Lookup("DOCKER_HOST"); host != "" {
-		return append(list, newDocker(host))
-	}
-	list = append(list, newDocker("unix:///var/run/docker.sock"))
-	if dir, _ := a.Env.Lookup("XDG_RUNTIME_DIR"); dir != "" { // rootless Docker
-		list = append(list, newDocker("unix://"+filepath.Join(dir, "docker.sock")))
+	for _, e := range dockerhost.Engines(a.Env.Lookup) {
+		list = append(list, docker{e})
 	}
 	return list
 }
@@ -562,76 +554,16 @@ func (podmanCommand) run(ctx context.Context, w io.Writer, args ...string) error
 	return nil
 }
 
-// docker is a client for the Docker Engine API on a Unix socket.
-type docker struct {
-	host, path string // path is empty if host is not a Unix socket
-	client     *http.Client
-}
-
-func newDocker(host string) docker {
-	path, _ := strings.CutPrefix(host, "unix://")
-	if path == host {
-		path = ""
-	}
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", path)
-	}
-	return docker{host, path, &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}}
-}
+type docker struct{ dockerhost.Engine }
 
 func (docker) Name() string { return "docker" }
 
 func (d docker) Has(ctx context.Context, image string) error {
-	return d.inspect(ctx, image, io.Discard)
+	_, err := d.Image(ctx, image)
+	return err
 }
 
 func (d docker) Built(ctx context.Context, image string) bool {
-	var answer bytes.Buffer
-	var found struct{ RepoDigests []string }
-	if d.inspect(ctx, image, &answer) != nil {
-		return false
-	}
-	return json.Unmarshal(answer.Bytes(), &found) == nil && len(found.RepoDigests) == 0
-}
-
-func (d docker) inspect(ctx context.Context, image string, w io.Writer) error {
-	if d.path == "" {
-		return fmt.Errorf("DOCKER_HOST=%s is not supported: it must be a Unix socket", d.host)
-	}
-	ctx, cancel := context.WithTimeout(ctx, dockerTimeout)
-	defer cancel()
-	return d.get(ctx, image, "json", w)
-}
-
-func (d docker) Save(ctx context.Context, image string, w io.Writer) error {
-	return d.get(ctx, image, "get", w)
-}
-
-// get copies the response of an image endpoint to w.
-func (d docker) get(ctx context.Context, image, what string, w io.Writer) error {
-	u := url.URL{Scheme: "http", Host: "docker", Path: "/images/" + image + "/" + what}
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
-	if err != nil {
-		return err
-	}
-	answer, err := d.client.Do(request)
-	if err != nil {
-		if dial, ok := errors.AsType[*net.OpError](err); ok {
-			err = dial.Err // avoid repeating the path
-		}
-		return fmt.Errorf("cannot connect to Docker at %s: %w", d.path, err)
-	}
-	defer func() { _ = answer.Body.Close() }() // read-only
-	switch answer.StatusCode {
-	case http.StatusOK:
-		if _, err := io.Copy(w, answer.Body); err != nil {
-			return fmt.Errorf("cannot read the image from Docker at %s: %w", d.path, err)
-		}
-		return nil
-	case http.StatusNotFound:
-		return fmt.Errorf("not in Docker at %s", d.path)
-	}
-	var problem struct{ Message string }
-	_ = json.NewDecoder(io.LimitReader(answer.Body, 64<<10)).Decode(&problem) // on error, use the HTTP status
-	return fmt.Errorf("error from Docker at %s: %s", d.path, cmp.Or(problem.Message, answer.Status))
+	found, err := d.Image(ctx, image)
+	return err == nil && len(found.RepoDigests) == 0
 }

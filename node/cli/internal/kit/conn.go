@@ -33,6 +33,31 @@ func (a *Session) Dial() (*client.HTTP, error) {
 	c, err := a.dialChosen()
 	if below := a.Settings["cluster"]; err == nil && below != "" {
 		c = c.Below(below)
+		a.Dialed.Cluster = below
+	}
+	return c, err
+}
+
+// Target lets another process reach the cluster that a command has dialed. It may contain a token.
+type Target struct {
+	Socket  string   `json:"socket,omitempty"`
+	Server  string   `json:"server,omitempty"`
+	Token   string   `json:"token,omitempty"`
+	Masters []string `json:"masters,omitempty"`
+	// Cluster is the child cluster, if one was selected.
+	Cluster string `json:"cluster,omitempty"`
+}
+
+// DialTarget returns a client for a Target. It does not connect.
+func (a *Session) DialTarget(t Target) (c *client.HTTP, err error) {
+	if t.Socket != "" {
+		c, err = client.NewHTTP(client.HTTPOptions{Socket: t.Socket})
+	} else {
+		unchanged := *a // DialServer sets Remote
+		c, err = unchanged.DialServer(t.Server, t.Token, t.Masters...)
+	}
+	if err == nil && t.Cluster != "" {
+		c = c.Below(t.Cluster)
 	}
 	return c, err
 }
@@ -41,7 +66,8 @@ func (a *Session) Dial() (*client.HTTP, error) {
 func (a *Session) dialChosen() (*client.HTTP, error) {
 	server := a.Settings["server"]
 	if path, ok := strings.CutPrefix(server, "unix://"); ok {
-		return client.NewHTTP(client.HTTPOptions{Socket: path})
+		a.Dialed = Target{Socket: path}
+		return a.DialTarget(a.Dialed)
 	}
 	contexts, err := a.ReadContexts()
 	if err != nil {
@@ -50,8 +76,10 @@ func (a *Session) dialChosen() (*client.HTTP, error) {
 	if server == "" {
 		if cur, ok := contexts.Find(contexts.Current); ok {
 			a.context = cur.Name
+			a.Dialed = Target{Server: cur.Server, Token: cur.Token, Masters: cur.Masters}
 			return a.DialServer(cur.Server, cur.Token, cur.Masters...)
 		}
+		a.Dialed = Target{Socket: a.Settings.Options().Socket()}
 		return a.DialLocal()
 	}
 	token, _ := a.Env.Lookup("PICCOLO_TOKEN")
@@ -62,6 +90,7 @@ func (a *Session) dialChosen() (*client.HTTP, error) {
 		return nil, &api.Error{Kind: api.KindUnauthenticated, Message: "not logged in to " + server,
 			Hint: fmt.Sprintf("run `piccolo login %s --token-file FILE`, or set PICCOLO_TOKEN to an API key", server)}
 	}
+	a.Dialed = Target{Server: server, Token: token}
 	return a.DialServer(server, token)
 }
 

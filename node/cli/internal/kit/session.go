@@ -53,6 +53,8 @@ type Session struct {
 	Project project
 	// Remote is set by Dial if the server is another machine.
 	Remote bool
+	// Dialed is set by Dial.
+	Dialed Target
 	// IsRoot reports whether the user is root.
 	IsRoot func() bool
 	// IsTerminal reports whether a stream is a terminal.

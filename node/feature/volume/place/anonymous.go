@@ -58,6 +58,7 @@ func (s *Service) hasArrived(l Location) bool {
 	if awaited { // without the Location, it would wait for the removed node again
 		return false
 	}
+	planned := false
 	for _, n := range s.h.Cluster.Nodes() {
 		for _, i := range s.h.PlanOf(n.ID).Instances {
 			if i.App != app || i.Service != service {
@@ -67,7 +68,8 @@ func (s *Service) hasArrived(l Location) bool {
 			if n.ID != l.Node || !slices.ContainsFunc(s.h.ReportOf(n.ID).Instances, reported) {
 				return false
 			}
+			planned = true
 		}
 	}
-	return true
+	return planned || !l.Early
 }

@@ -185,6 +185,11 @@ func (h *Hold) SetCopied(node string, data ...workload.Data) error {
 	return h.set(choice{node: node, copied: true}, data)
 }
 
+// SetEarly is like Set for the data of an app that is about to be deployed.
+func (h *Hold) SetEarly(node string, data ...workload.Data) error {
+	return h.set(choice{node: node, early: true}, data)
+}
+
 // Pin is like Set, and also records that the node next is about to get a copy, which the services must not use yet.
 func (h *Hold) Pin(node, next string, data ...workload.Data) error {
 	return h.set(choice{node: node, next: next}, data)

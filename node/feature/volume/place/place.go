@@ -58,6 +58,8 @@ type Location struct {
 	// Recalled is the store revision at which the location was first recorded, if the masters lost it
 	// and a node knew it.
 	Recalled int64 `json:"recalled,omitempty"`
+	// Early means that the files came to the node before their app was deployed.
+	Early bool `json:"early,omitempty"`
 }
 
 // Service finds, locates and holds volumes. It works on every master.
@@ -265,6 +267,8 @@ type choice struct {
 	copied bool
 	// next, if set, is a node that is about to get a copy.
 	next string
+	// early becomes Location.Early.
+	early bool
 }
 
 // set commits writes together with the locations.
@@ -285,7 +289,7 @@ func (s *Service) set(ctx context.Context, writes []records.Write, c choice, dat
 
 // locationAfter returns the Location of a piece after a choice. before is zero if it had none.
 func (s *Service) locationAfter(c choice, before Location, p inventory.Piece) Location {
-	l := Location{Key: p.Key, Path: p.Path, Node: c.node, Boards: slices.Clone(before.Boards)}
+	l := Location{Key: p.Key, Path: p.Path, Node: c.node, Boards: slices.Clone(before.Boards), Early: c.early}
 	l.Old = append(slices.Clone(before.Old), c.next)
 	l.Saved = append(slices.Clone(before.Saved), c.next)
 	for _, v := range p.Versions {

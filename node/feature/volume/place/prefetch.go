@@ -70,7 +70,7 @@ func (s *Service) pull(ctx context.Context, node string, keys []string, app work
 		text := fmt.Sprintf("pulling the image of %s/%s on %s", app.Name, service.Name, n.Name)
 		op.Report(ctx, op.Progress{Text: text})
 		for _, service.Spec.Image = range service.Spec.Images() {
-			if err := s.pullImage(ctx, node, service.Spec); err != nil {
+			if err := s.PullImage(ctx, node, service.Spec); err != nil {
 				e := *api.Classify(err)
 				e.Message = fmt.Sprintf("node %s cannot get the image of %s/%s, so the service was not stopped: %s",
 					n.Name, app.Name, service.Name, e.Message)
@@ -81,7 +81,8 @@ func (s *Service) pull(ctx context.Context, node string, keys []string, app work
 	return nil
 }
 
-func (s *Service) pullImage(ctx context.Context, node string, spec workload.ContainerSpec) error {
+// PullImage makes a node pull the image of a spec, unless it has that.
+func (s *Service) PullImage(ctx context.Context, node string, spec workload.ContainerSpec) error {
 	imageOnly := workload.ContainerSpec{Image: spec.Image, Platform: spec.Platform, PullPolicy: spec.PullPolicy}
 	stream, err := s.h.Open(ctx, node, prefetchStream, imageOnly)
 	if err != nil {

@@ -54,6 +54,7 @@ func extract(ctx context.Context, dir string, in io.Reader, o Options) (record [
 		only:        cmp.Or(o.Only, "."),
 		skipDevices: o.SkipDevices,
 		noReserve:   o.NoReserve,
+		mayBeEmpty:  o.Continue,
 		buffer:      make([]byte, 64*block),
 	}
 	defer x.closeParent()
@@ -77,6 +78,7 @@ type extractor struct {
 	strip       int
 	only        string
 	skipDevices bool
+	mayBeEmpty  bool
 	buffer      []byte
 	// open holds the directories around the current entry. Their attributes are set after their contents are written.
 	open []*tar.Header
@@ -132,7 +134,7 @@ func (x *extractor) extractAll(in io.Reader) error {
 		}
 		found = found || written
 	}
-	if !found {
+	if !found && !x.mayBeEmpty {
 		return errors.New("it contains no files")
 	}
 	for { // verifies the checksum of a compressed archive

@@ -123,6 +123,9 @@ func (j job) change(ctx context.Context, path string, in io.Reader, out io.Write
 
 	switch j.Do {
 	case doStage:
+		if j.Options.Continue {
+			leftovers = nil
+		}
 		if err := removeAll(path, leftovers); err != nil {
 			return "", err
 		}
@@ -271,7 +274,7 @@ func (h *head) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// stage extracts an archive to a new directory and syncs it. It leaves nothing behind if it fails.
+// stage extracts an archive to a staging directory and syncs it. It leaves nothing behind if it fails.
 func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (err error) {
 	if free, _, err := disk.Space(filepath.Dir(path)); err == nil && o.Size > 0 && free-Reserve < o.Size {
 		return api.Conflictf("not enough disk space for %s: %s needed, %s free",
@@ -279,8 +282,10 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 			WithHint("free up space, for example with `podman image prune --all`")
 	}
 
-	if err := os.Mkdir(staging, 0o755); err != nil {
-		return err
+	if !o.Continue {
+		if err := os.Mkdir(staging, 0o755); err != nil {
+			return err
+		}
 	}
 	defer func() {
 		if err != nil {
@@ -289,17 +294,15 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 	}()
 	// A container may be able to replace the directory by a link. Syncfs also reports only the errors since this Open.
 	dir, err := os.OpenFile(staging, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) {
+		return api.Conflictf("another command has discarded the files that were copied to %s so far", path).
+			WithHint("try again")
+	} else if err != nil {
 		return err
 	}
 	defer dir.Close()
-	fd := int(dir.Fd())
-	_ = unix.Fremovexattr(fd, "system.posix_acl_default") // inherited from the parent, if it has one
-	_ = unix.Fremovexattr(fd, "system.posix_acl_access")
-	// The directory keeps its owner and mode, unless the archive has an entry for ".".
-	var old unix.Stat_t
-	if unix.Stat(path, &old) == nil && old.Mode&unix.S_IFMT == unix.S_IFDIR {
-		if err := errors.Join(dir.Chown(int(old.Uid), int(old.Gid)), unix.Fchmod(fd, old.Mode&0o7777)); err != nil {
+	if !o.Continue {
+		if err := resemble(dir, path); err != nil {
 			return err
 		}
 	}
@@ -322,7 +325,20 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 		staged = filepath.Join(pathOf(dir), filepath.Base(path))
 	}
 	setCreated(staged, cmp.Or(o.Created, created(path)))
-	return os.NewSyscallError("sync "+staging, unix.Syncfs(fd))
+	return os.NewSyscallError("sync "+staging, unix.Syncfs(int(dir.Fd())))
+}
+
+// resemble gives a new staging directory the owner and mode of the directory at path. An entry for "." in the archive
+// overrides them.
+func resemble(dir *os.File, path string) error {
+	fd := int(dir.Fd())
+	_ = unix.Fremovexattr(fd, "system.posix_acl_default") // inherited from the parent, if it has one
+	_ = unix.Fremovexattr(fd, "system.posix_acl_access")
+	var old unix.Stat_t
+	if unix.Stat(path, &old) != nil || old.Mode&unix.S_IFMT != unix.S_IFDIR {
+		return nil
+	}
+	return errors.Join(dir.Chown(int(old.Uid), int(old.Gid)), unix.Fchmod(fd, old.Mode&0o7777))
 }
 
 // commit replaces path with what was staged, and returns the new path of the previous contents if there were any.

@@ -7,6 +7,8 @@ import (
 	"context"
 	"errors"
 	"io"
+
+	"piccolo.io/piccolo/node/workload/tree"
 )
 
 func (job) run(context.Context, io.Reader, io.Writer) (string, error) {
@@ -31,3 +33,9 @@ func Entries(io.Reader, func(*tar.Header, io.Reader) error) error { return error
 func CheckEntry(*tar.Header) error { return errors.ErrUnsupported }
 
 func freeFiles(string) *int64 { return nil }
+
+// Send is supported only on Linux.
+func Send(context.Context, []Source, func() error) error { return errors.ErrUnsupported }
+
+// WriteDelivered is supported only on Linux.
+func WriteDelivered(io.Writer, tree.Tree) error { return errors.ErrUnsupported }

@@ -30,7 +30,20 @@ func exportRecord(path string, out io.Writer) error {
 	if readable := known && err == nil; !readable {
 		return nil
 	}
-	text, err := json.Marshal(last.listsOnly())
+	return writeRecord(out, last)
+}
+
+// WriteDelivered writes a whole archive with no files. With Options.Record and Continue, it makes the staged files
+// count as a delivery of the listed ones.
+func WriteDelivered(out io.Writer, files tree.Tree) error {
+	if err := writeRecord(out, version{Files: files}); err != nil {
+		return err
+	}
+	return tar.NewWriter(out).Close()
+}
+
+func writeRecord(out io.Writer, v version) error {
+	text, err := json.Marshal(v.listsOnly())
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ func (n Node) Finish(ctx context.Context, s Swap) (kept string, err error) {
 	if err != nil || swapped {
 		return kept, err
 	}
-	staged := &Staged{node: n, job: job{Place: s.Place, ID: s.ID, Options: s.Options}}
+	staged := n.Staging(s.Place, s.ID, s.Options)
 	kept, failure := staged.Commit(ctx)
 	if failure == nil || errors.Is(api.Classify(failure), op.ErrInterrupted) {
 		return kept, failure

@@ -104,6 +104,8 @@ type Options struct {
 	Created int64 `json:"created,omitempty"`
 	// IfMissing discards the archive if the place exists.
 	IfMissing bool `json:"if_missing,omitempty"`
+	// Continue applies the archive to the files that are already staged, instead of starting with none.
+	Continue bool `json:"continue,omitempty"`
 	// SkipDevices leaves out device nodes and hard links to them, instead of refusing the archive.
 	SkipDevices bool `json:"skip_devices,omitempty"`
 	// NoReserve lets the files use the space of Reserve.
@@ -183,12 +185,27 @@ type Staged struct {
 // Stage extracts a tar archive, which may be compressed with gzip or zstd. It succeeds only if r ends with io.EOF. It
 // creates an empty Podman volume if there is none, and discards anything else that was staged for the place.
 func (n Node) Stage(ctx context.Context, p Place, r io.Reader, o Options) (*Staged, error) {
-	s := &Staged{node: n, job: job{Do: doStage, Place: p, ID: newID(), Options: o}}
-	if _, err := n.run(ctx, s.job, r, nil); err != nil {
-		s.Discard(ctx) // the archive may have been complete
+	s := n.Staging(p, newID(), o)
+	if err := s.Extract(ctx, r); err != nil {
 		return nil, err
 	}
 	return s, nil
+}
+
+// Staging returns the staged files with an ID of letters and digits, for a caller that fills and commits them in
+// separate requests. It does not contact the node.
+func (n Node) Staging(p Place, id string, o Options) *Staged {
+	return &Staged{node: n, job: job{Place: p, ID: id, Options: o}}
+}
+
+// Extract does the work of Stage. After an error, nothing is staged.
+func (s *Staged) Extract(ctx context.Context, r io.Reader) error {
+	s.job.Do = doStage
+	_, err := s.node.run(ctx, s.job, r, nil)
+	if err != nil {
+		s.Discard(ctx) // the archive may have been complete
+	}
+	return err
 }
 
 func newID() string { return rand.Text()[:10] }
