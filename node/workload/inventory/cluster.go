@@ -145,6 +145,7 @@ func (c *Cluster) locatedVersions(p Piece, l Location) []Version {
 	}
 
 	versions := []Version{live}
+	nameIsBack := slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Name == live.Place })
 	for n := range c.Nodes {
 		node := &c.Nodes[n]
 		recorded := slices.Contains(l.Old, node.ID)
@@ -162,7 +163,8 @@ func (c *Cluster) locatedVersions(p Piece, l Location) []Version {
 			old := node.version(Old)
 			old.users = h.users
 			old.Unsaved = !p.Disposable && !slices.Contains(l.Saved, node.ID)
-			old.returned = live.Removed && old.Unsaved && (!recorded || node.Name == live.Place)
+			isSameBoard := node.Name == live.Place || !nameIsBack && !recorded
+			old.returned = live.Removed && old.Unsaved && isSameBoard
 			versions = append(versions, old)
 		}
 	}

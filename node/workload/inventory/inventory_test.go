@@ -190,6 +190,17 @@ func TestWaitingServiceNamesItsChoicesBestFirst(t *testing.T) {
 	}
 }
 
+func TestBoardWithTheRemovedNameIsOfferedFirst(t *testing.T) {
+	app, w := shop(named), newWorld()
+	w.store("a", "c")
+	w.remove()
+	w.Removed[0].Name = "c"
+	w.location = &Location{Node: "x"} // both boards have joined again since
+	if first := w.Piece(&app, app.Data()[0]).Alternatives()[0]; first.Place != "c" {
+		t.Errorf("the first choice is on %s, want c", first.Place)
+	}
+}
+
 func forbids(s *workload.Service, n *topology.Node) string {
 	if s.Placement.Node != "" && s.Placement.Node != n.Name {
 		return "is not " + s.Placement.Node
