@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/rest"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/appexport"
 	"piccolo.io/piccolo/node/feature/editor"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/feature/volume"
@@ -85,7 +86,7 @@ type checkout struct {
 
 func startProjectCluster(t *testing.T) *projectCluster {
 	t.Parallel()
-	c := &projectCluster{Cluster: featuretest.Start(t, editor.Serve, volume.Serve), t: t}
+	c := &projectCluster{Cluster: featuretest.Start(t, editor.Serve, volume.Serve, appexport.Serve), t: t}
 	c.url = c.listen(func(*rest.HandlerOptions) {})
 	c.first = c.checkout("home")
 	for name, text := range keptFiles() {
@@ -231,6 +232,27 @@ func TestKeptProjectHasNoSecretsAndNeedsRights(t *testing.T) {
 	request.File.App = "shop"
 	_, err = api.PutSecret.Call(t.Context(), c.As(auth.RoleOperator, "shop"), request)
 	c.WantError(err, api.KindInvalid, "not a directory of the app's project")
+}
+
+func TestFetchNamesEveryDirectoryThatItLeavesOut(t *testing.T) {
+	c := startProjectCluster(t)
+	c.first.save("compose.yaml", strings.Replace(keptCompose, "- ./data:/data", "- ./data:/data\n      - ./uploads:/uploads\n      - /srv/videos:/videos", 1))
+	for _, name := range strings.Split("abcdefghijkl", "") {
+		c.first.save("photos/"+name+".jpg", "\x00photo")
+	}
+	c.first.deploy("revision 2")
+	second := c.checkout("copy")
+	second.expect("app fetch home "+second.path, 0, "more; use -o wide to list them", "")
+	for _, want := range []string{
+		"  data (what the services have written there)\n",
+		"  uploads (what the services have written there)\n",
+		"  /srv/videos (a path on the node)\n",
+		"/media (a path on the node)\n",
+	} {
+		if got := second.out.String(); !strings.Contains(got, want) {
+			t.Errorf("got\n%s\nwant %q", got, want)
+		}
+	}
 }
 
 func TestKeptProjectDeploysUnchangedFromEverywhere(t *testing.T) {

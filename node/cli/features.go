@@ -5,6 +5,7 @@ import (
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/alerts"
+	"piccolo.io/piccolo/node/feature/appexport"
 	"piccolo.io/piccolo/node/feature/clusters"
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/expected"
@@ -22,6 +23,7 @@ import (
 func featureCommands() []op.Command {
 	return slices.Concat(
 		alerts.Commands(),
+		appexport.Commands(),
 		clusters.Commands(),
 		container.Commands(),
 		expected.Commands(),

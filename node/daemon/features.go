@@ -6,6 +6,7 @@ import (
 
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/alerts"
+	"piccolo.io/piccolo/node/feature/appexport"
 	"piccolo.io/piccolo/node/feature/clusters"
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/editor"
@@ -48,6 +49,7 @@ func (d *daemon) serveFeatures() {
 // Features adds all features to a host.
 func Features(h *feature.Host) {
 	editor.Serve(h)
+	appexport.Serve(h)
 	expected.Serve(h)
 	forecast.Serve(h)
 	rules.Serve(h)
@@ -76,6 +78,7 @@ func serveNode(n *feature.Node) {
 	forecast.ServeNode(n)
 	listening.ServeNode(n)
 	pulls.ServeNode(n)
+	appexport.ServeNode(n)
 	distribution.ServeNode(n)
 	usagehistory.ServeNode(n)
 	board.ServeNode(n)

@@ -61,7 +61,7 @@ func TestEveryRouteEnforcesEveryRole(t *testing.T) {
 			"GET /volumes/{volume}, GET /backups/archives, GET /apps/{app}, GET /apps/{app}/revisions, GET /apps/{app}/diff, GET /nodes/{id}/plan, GET /nodes/{id}/drain, GET /nodes/{id}/drain/status, GET /apps/{name}/usage, GET /network, GET /addresses, GET /clusters, GET /clusters/{cluster}, GET /cluster-apps, GET /backups",
 		"loa": "GET /configs/{name}, GET /nodes/{id}/containers/{container}/logs, PUT /images, DELETE /silences/{id}, POST /operations/{id}/cancel, POST /console/deploy",
 		"oa": "PUT /apps/{app}, DELETE /apps/{app}, POST /apps/{app}/rollback, POST /apps/{app}/scale, POST /apps/{app}/pull, POST /apps/{app}/restart, POST /apps/{app}/stop, POST /apps/{app}/start, " +
-			"POST /apps/{app}/shown-notes, GET /apps/{app}/unavailable-images, " +
+			"GET /apps/{app}/export, POST /apps/{app}/shown-notes, GET /apps/{app}/unavailable-images, " +
 			"POST /apps/{app}/rules/{service}/{name}/run, PUT /apps/{app}/signals/{name}, GET /apps/{app}/previous-logs, " +
 			"GET /apps/{app}/config, GET /apps/{app}/compose, GET /apps/{app}/project, GET /apps/{app}/project/diff, POST /apps/{app}/rollback-with-data, POST /restores, POST /volumes/{volume}/files/restore, POST /volumes/{volume}/snapshots/{name}, DELETE /volumes/{volume}/snapshots/{name}, " +
 			"POST /apps/{app}/paths/{name}/comparison, POST /volumes/{volume}/move, PUT /secrets/{name}, DELETE /secrets/{name}, PUT /configs/{name}, DELETE /configs/{name}, GET /logs, DELETE /alerts/{id}, POST /alerts/{id}/ack, POST /silences",

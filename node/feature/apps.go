@@ -34,6 +34,7 @@ type Revisions interface {
 	Project(ctx context.Context, revision workload.App) (*keptproject.Project, error)
 	PinnedServices(ctx context.Context, revision workload.App) ([]string, error)
 	Running(name string) (workload.App, error)
+	FileOf(revision workload.App, kind workload.FileKind, name string) (workload.File, error)
 }
 
 // Planner computes what a change would do, and changes nothing.

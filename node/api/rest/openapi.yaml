@@ -277,6 +277,46 @@ paths:
       summary: Compare two revisions of an app
       tags: [apps]
       x-permission: apps:read
+  /api/v1/apps/{app}/export:
+    get:
+      description: Returns the running revision of an app, with what the nodes know about its containers.
+      operationId: describeAppExport
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/ExportContents'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Describe the parts of an app's export
+      tags: [apps]
+      x-permission: configs:read
+  /api/v1/apps/{app}/export/image:
+    get:
+      description: Downloads an image of an app as an OCI or Docker archive, from the cluster or else from a node's Podman.
+      operationId: exportAppImage
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {in: query, name: image, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/octet-stream: {schema: {format: binary, type: string}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Download an image of an app
+      tags: [apps]
+      x-permission: images:read
+  /api/v1/apps/{app}/export/secrets/{name}:
+    post:
+      description: Downloads a secret that a container of the app receives, and that a command there could therefore read. A read-only directory of the project is one or more tar.gz archives, one after another.
+      operationId: exportAppSecret
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {in: path, name: name, required: true, schema: {type: string}}
+      responses:
+        "200": {content: {application/octet-stream: {schema: {format: binary, type: string}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Download a secret of an app
+      tags: [apps]
+      x-permission: containers:exec
   /api/v1/apps/{app}/intake/commit:
     post:
       description: Puts the staged files in their places, and keeps what was there as old copies. The services that mount the parts then start only on their nodes.
@@ -801,6 +841,18 @@ paths:
       summary: List the images that a deploy would not find
       tags: [apps]
       x-permission: apps:write
+  /api/v1/apps/{app}/volumes/export:
+    post:
+      description: Downloads the volumes of an app. Those on one node are from the same instant. The response is a tar archive whose first and last entries, named `list`, describe the volumes in JSON. Every other entry is named after an index in that list, and has the next piece of that volume's own tar archive.
+      operationId: exportAppVolumes
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+      responses:
+        "200": {content: {application/octet-stream: {schema: {format: binary, type: string}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Download all volumes of an app
+      tags: [apps]
+      x-permission: containers:exec
   /api/v1/apps/{name}/usage:
     get:
       description: 'Returns one history for each service of an app, with the sums over its instances: cpu_percent, in percent of one core, and memory_used, in MiB. Name is the service''s name, and Node is empty.'
@@ -3754,6 +3806,32 @@ components:
         node_id: {description: '`node_id` is the board''s node ID. It is empty until the board joins.', type: string}
         serial: {description: Exactly one of `serial` and `mac` identifies the board., type: string}
       required: [name]
+      type: object
+    ExportContents:
+      additionalProperties: false
+      description: Describes what an export of an app needs.
+      properties:
+        app: {$ref: '#/components/schemas/App', description: '`app` is the running revision.'}
+        configs: {additionalProperties: {contentEncoding: base64, type: string}, description: '`configs` has the content of its configs, by name.', type: object}
+        containers: {additionalProperties: {$ref: '#/components/schemas/ExportedContainer'}, description: '`containers` describes one container of each service that has an instance.', type: object}
+        own_images: {description: '`own_images` lists the images that no registry is known to have.', items: {type: string}, type: array}
+        stopped: {description: '`stopped` means that the whole app is stopped. `stopped_services` lists the services that are stopped individually.', type: boolean}
+        stopped_services: {items: {type: string}, type: array}
+        unsettled: {description: '`unsettled` means that an update to this revision is in progress or has been paused.', type: boolean}
+      required: [app]
+      type: object
+    ExportedContainer:
+      additionalProperties: false
+      description: Holds what a service's container has from its image and its node.
+      properties:
+        arch: {type: string}
+        enclosed: {description: '`enclosed` lists the paths that would be anonymous volumes, but are directories of any data above them.', items: {type: string}, type: array}
+        gid: {type: integer}
+        node: {description: '`node` is the name of its node, and `arch` that node''s architecture.', type: string}
+        problem: {description: '`problem` says why the node has not reported the IDs and the paths.', type: string}
+        uid: {description: '`uid` and `gid` are those that it runs with. `gid` is -1 if it is not known.', type: integer}
+        unkept: {description: '`unkept` lists the paths of the anonymous volumes that are not data.', items: {type: string}, type: array}
+      required: [node, arch]
       type: object
     File:
       additionalProperties: false

@@ -63,6 +63,7 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, Move, s.move)
 	op.HandleAction(h.Router, AwaitStart, s.awaitStart)
 	op.HandleAction(h.Router, Export, s.export)
+	op.HandleAction(h.Router, ExportAll, s.exportAll)
 	op.Handle(h.Router, Import, s.importArchive)
 	op.Handle(h.Router, deploy.ListPaths, s.paths)
 	op.HandleAction(h.Router, Fill, s.fill)

@@ -104,6 +104,15 @@ func (m *Manager) OutdatedFiles() map[string][]string {
 	return out
 }
 
+// FileOf returns a secret or config with the content that a revision uses, which may have been replaced since.
+func (m *Manager) FileOf(revision workload.App, kind workload.FileKind, name string) (workload.File, error) {
+	ref := workload.FileRef(kind, name)
+	if r, ok := m.replaced.Get(replacedKey(ref, revision.FileVersions[ref])); ok {
+		return r.Value, nil
+	}
+	return m.File(kind, name)
+}
+
 // replacedFor returns the replaced version with the name NAME@VERSION, if the plan uses it.
 func (m *Manager) replacedFor(plan workload.Plan, kind workload.FileKind, name string) (workload.File, bool) {
 	for _, i := range plan.Instances {

@@ -224,9 +224,8 @@ func (p *project) local(source string) string { return Result{App: p.app, Dir: p
 
 // Local returns the path on this machine that the source of one of the app's bind mounts stands for.
 func (r Result) Local(source string) string {
-	if rest, ok := strings.CutPrefix(source, workload.OwnPath(r.App.Name, "")); ok {
-		name, inner, _ := strings.Cut(rest, "/")
-		return filepath.Join(r.Dir, projectPath(name), inner)
+	if rel := ProjectPath(r.App.Name, source); rel != "" {
+		return filepath.Join(r.Dir, rel)
 	}
 	return source
 }

@@ -76,6 +76,16 @@ func projectPath(name string) string {
 	return path.Join(".", strings.NewReplacer("%25", "%", "%2B", "+", "+", "/").Replace(name))
 }
 
+// ProjectPath returns the path in an app's project for which the source of a bind mount stands, or "" for a host path.
+func ProjectPath(app, source string) string {
+	rest, ok := strings.CutPrefix(source, workload.OwnPath(app, ""))
+	if !ok {
+		return ""
+	}
+	name, inner, _ := strings.Cut(rest, "/")
+	return path.Join(projectPath(name), inner)
+}
+
 func inside(rel, dir string) bool { return dir == "." || workload.PathWithin(rel, dir) }
 
 // below returns the path of rel in dir, which contains it.

@@ -34,7 +34,8 @@ func (a *Commands) AppFetchCommand() kit.Command {
 		Usage: "get an app's project from the cluster, or compare a directory with it",
 		Help: "Writes the Compose files, " +
 			"env files and small text files of the running revision to a new or empty DIR. " +
-			"Deploying them changes nothing: secrets and other files stay as they are in the cluster.\n" +
+			"Deploying them changes nothing: secrets and other files stay as they are in the cluster. " +
+			"To get those and the data too, use `piccolo app export`.\n" +
 			"If DIR has files, shows how they differ. " +
 			"DIR defaults to the current directory if that is empty or has the project, and otherwise to ./APP.",
 		Examples: []string{"piccolo app fetch home", "piccolo app fetch home . --update"},
@@ -67,6 +68,9 @@ type fetchResult struct {
 	Files    []fetchedFile `json:"files"`
 	// Omitted has the reason for each path that the cluster does not keep.
 	Omitted map[string]string `json:"omitted,omitempty"`
+
+	// directories lists the keys of Omitted that are always shown.
+	directories []string
 }
 
 type fetchedFile struct {
@@ -97,7 +101,9 @@ func (a *Commands) fetchApp(c *ucli.Context, conn *client.HTTP, args []string) e
 		Revision: kept.Spec.Revision,
 		Dir:      cmp.Or(args[1], a.defaultFetchDir(name, project)),
 		Files:    []fetchedFile{},
-		Omitted:  omittedFiles(project),
+		Omitted:  omittedFiles(project, kept.Spec),
+
+		directories: omittedDirectories(project, kept.Spec),
 	}
 	if err := a.fetchInto(&out, project, c.Bool("update")); err != nil {
 		return api.Invalidf("cannot fetch app %s into %s: %w", name, out.Dir, err).WithHint("choose a new directory")
@@ -119,21 +125,53 @@ func isEmptyProject(dir string) bool {
 	return err == nil && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != ".git" })
 }
 
-func omittedFiles(project keptproject.Project) map[string]string {
-	omitted := map[string]string{}
+func omittedFiles(project keptproject.Project, app workload.App) map[string]string {
+	omitted := mountedFromNodes(app)
 	for _, f := range project.Files {
 		if f.Omitted != "" {
-			omitted[f.Path] = f.Omitted
+			omitted[f.Path] = cmp.Or(omitted[f.Path], f.Omitted)
 		}
 	}
 	for _, path := range project.Options.Needs {
 		omitted[path] = cmp.Or(omitted[path], "outside the project") + "; copy it from the original before you deploy"
 	}
 	for _, service := range project.Built {
-		omitted["the build context of "+service] = "the service keeps its image"
+		omitted[buildContextOf(service)] = "the service keeps its image"
 	}
 	return omitted
 }
+
+// mountedFromNodes returns a reason for each path whose files an app's services get from their nodes.
+func mountedFromNodes(app workload.App) map[string]string {
+	paths := map[string]string{}
+	for _, s := range app.Services {
+		for _, m := range s.Spec.Mounts {
+			source := m.HostPath(app.Volumes)
+			if rel := compose.ProjectPath(app.Name, source); rel != "" {
+				paths[rel] = "what the services have written there"
+			} else if source != "" {
+				paths[source] = "a path on the node"
+			}
+		}
+	}
+	return paths
+}
+
+// omittedDirectories returns those of omittedFiles that may stand for any number of files.
+func omittedDirectories(project keptproject.Project, app workload.App) []string {
+	dirs := slices.Collect(maps.Keys(mountedFromNodes(app)))
+	for _, f := range project.Files {
+		if f.Directory && f.Omitted != "" {
+			dirs = append(dirs, f.Path)
+		}
+	}
+	for _, service := range project.Built {
+		dirs = append(dirs, buildContextOf(service))
+	}
+	return dirs
+}
+
+func buildContextOf(service string) string { return "the build context of " + service }
 
 func (a *Commands) fetchInto(out *fetchResult, project keptproject.Project, update bool) error {
 	if err := project.Validate(); err != nil {
@@ -321,12 +359,18 @@ func (a *Commands) fetchPage(w io.Writer, r fetchResult) {
 	if len(r.Omitted) > 0 {
 		line("%s", heading)
 	}
-	for n, path := range slices.Sorted(maps.Keys(r.Omitted)) {
-		if n == maxListed && !a.Wide() {
-			line("  and %d more; use -o wide to list them", len(r.Omitted)-n)
-			break
+	files := 0
+	for _, path := range slices.Sorted(maps.Keys(r.Omitted)) {
+		isFile := !slices.Contains(r.directories, path)
+		if isFile {
+			files++
 		}
-		line("  %s (%s)", path, r.Omitted[path])
+		if !isFile || files <= maxListed || a.Wide() {
+			line("  %s (%s)", path, r.Omitted[path])
+		}
+	}
+	if files > maxListed && !a.Wide() {
+		line("  and %d more; use -o wide to list them", files-maxListed)
 	}
 	if slices.ContainsFunc(r.Files, func(f fetchedFile) bool { return f.State == fileOutdated }) {
 		line("Add --update to apply the cluster's changes to the files that you have not edited.")

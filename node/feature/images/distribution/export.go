@@ -88,6 +88,29 @@ func Serve(h *feature.Host) {
 	})
 }
 
+// Save writes an image as a Docker archive, from the Podman of the first of the nodes that can send it.
+func Save(ctx context.Context, h *feature.Host, nodes []topology.Node, image string, w io.Writer) error {
+	for _, n := range nodes {
+		platform := podman.Platform{OS: n.Platform.OS, Architecture: n.Platform.Arch, Variant: n.Platform.Variant}
+		r := ExportRequest{Image: image, Platform: platform.String()}
+		if !feature.Ask[bool](ctx, h, []topology.Node{n}, hasImage, r)[0].Value {
+			continue
+		}
+		s, err := h.Open(ctx, n.ID, exportImage, r)
+		if err != nil {
+			return err
+		}
+		defer s.Close()
+		manifests := json.NewDecoder(s)
+		if err := manifests.Decode(new(json.RawMessage)); err != nil {
+			return err
+		}
+		_, err = io.Copy(w, io.MultiReader(manifests.Buffered(), s))
+		return err
+	}
+	return api.NotFoundf("no reachable node has it, and the disk space to send it")
+}
+
 // ServeNode exports the node's images on a master's request.
 func ServeNode(n *feature.Node) {
 	find := func(ctx context.Context, request json.RawMessage) (id string, err error) {

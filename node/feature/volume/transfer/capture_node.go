@@ -15,6 +15,7 @@ import (
 
 	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -192,9 +193,21 @@ func (r *relay) writers() (writers []podman.Container, _ error) {
 	if err != nil {
 		return nil, err
 	}
+	// A container sees a volume that binds a path, as a protected one may, at another place than that path.
+	volumes, err := r.Podman.Volumes(r.ctx)
+	if err != nil {
+		return nil, err
+	}
+	bindsPath := map[string]bool{}
+	for _, v := range volumes {
+		bound := workload.Volume{DriverOpts: v.Options}.Bound()
+		bindsPath[v.Name] = bound != "" && r.overlaps(bound)
+	}
+
 	for _, c := range all {
 		runs := c.State == podman.StateRunning || c.State == podman.StateStopping
-		if !runs || !slices.ContainsFunc(c.Writable, r.overlaps) {
+		hasBoundVolume := slices.ContainsFunc(c.Volumes, func(name string) bool { return bindsPath[name] })
+		if !runs || !hasBoundVolume && !slices.ContainsFunc(c.Writable, r.overlaps) {
 			continue
 		}
 		if c.State == podman.StateStopping { // a pause would use up its grace period
