@@ -86,7 +86,7 @@ func (f addFlags) channel(terminal op.Terminal) (ch alerting.Channel, credential
 		ch.Secret = credentialsPrefix + strings.ToLower(rand.Text()[:8]) // a new name replaces no other secret
 	} else if need := alerting.RequiredSecret(f.Type); need != "" {
 		return ch, nil, api.Invalidf("a channel of type %s needs credentials", f.Type).
-			WithHint("put " + need + " in a file, and pass it with --credentials FILE")
+			WithHint("put %s in a file, and pass it with --credentials FILE", need)
 	}
 	err = ch.Validate(func(secret string) (string, bool) {
 		if secret == ch.Secret {
