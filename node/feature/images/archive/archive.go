@@ -225,6 +225,9 @@ func (u *unpacker) pack(image v1.Image, known map[v1.Hash]Blob) (out Image, err 
 	if err != nil {
 		return out, err
 	}
+	if config.Platform() == nil {
+		return out, errors.New("the image's configuration names no operating system")
+	}
 	own := config.Platform().String()
 	if u.platform != "" && !same(*config.Platform(), u.platform) {
 		return out, fmt.Errorf("the image is for %s, not %s", own, u.platform)

@@ -243,3 +243,12 @@ func TestCompressedArchiveIsReadAndOtherFilesAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestImageWithoutAnOperatingSystemIsRefused(t *testing.T) {
+	image, err := random.Image(100, 1)
+	must(t, err)
+	_, err = Unpack(t.Context(), dockerArchive(t, map[string]v1.Image{"app:1": image}), t.TempDir(), "")
+	if err == nil || !strings.Contains(err.Error(), "names no operating system") {
+		t.Errorf("got %v", err)
+	}
+}
