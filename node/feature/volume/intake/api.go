@@ -101,7 +101,14 @@ func (r IntakeRequest) check() error {
 			return err
 		}
 	}
-	return topology.ValidateName(r.App)
+	return checkAppName(r.App)
+}
+
+func checkAppName(name string) error {
+	if err := topology.ValidateName(name); err != nil {
+		return api.Invalidf("invalid app: %v", err)
+	}
+	return nil
 }
 
 // The values of IntakePlace.Holds.

@@ -133,7 +133,7 @@ func (s *service) stage(ctx context.Context, _ auth.Principal, r IntakeUpload) e
 	if err := head.Decode(&p); err != nil || p.Staging == "" {
 		return api.Invalidf("the upload must begin with a part in JSON that has a staging name")
 	}
-	if err := cmp.Or(topology.ValidateName(r.App), p.check()); err != nil {
+	if err := cmp.Or(checkAppName(r.App), p.check()); err != nil {
 		return err
 	}
 	if err := s.admit(ctx, r.App, p); err != nil {
