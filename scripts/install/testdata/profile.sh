@@ -123,18 +123,25 @@ check_path_of_protected_volume() (
   piccolo volume snapshot home/pgdata notes --rm
 )
 
+# list_data_copies prints the temporary copies and the one-off containers of the first three boards.
+list_data_copies() {
+  local n
+  for n in 1 2 3; do
+    ssh "root@10.77.0.1$n" 'ls /var/lib/piccolo/data-copies; podman ps -a | grep -e -run-' 2>/dev/null || true
+  done
+}
+
 # check_copies_are_deleted kills the daemon under a command that runs on a copy of the broker's backup.
 check_copies_are_deleted() (
   set -e
-  copies() { for n in 1 2 3; do ssh root@10.77.0.1$n 'ls /var/lib/piccolo/data-copies; podman ps -a | grep -e -run-' 2>/dev/null; done; true; }
-  await '^$' copies
+  await '^$' list_data_copies
   piccolo run --at "$before" mqtt sh -c 'ls /mosquitto/data; grep -c eth /proc/net/dev; exec sleep 300' >~/run.log 2>&1 </dev/null &
   await $'mosquitto.db\n0$' cat ~/run.log
   for n in 1 2 3; do
     # shellcheck disable=SC2016 # the board expands it
     ssh root@10.77.0.1$n 'test -z "$(ls /var/lib/piccolo/data-copies)" || systemctl kill -s KILL --kill-whom=main piccolo'
   done
-  await '^$' copies
+  await '^$' list_data_copies
   await '( Ready .*){3}' piccolo node ls
 )
 
