@@ -397,6 +397,9 @@ func checkExchanges(t *testing.T, doc *openapi3.T, left map[string]bool, list []
 		if answer == nil {
 			answer = operation.Responses.Default()
 		}
+		if x.status == http.StatusNoContent && len(answer.Value.Content) == 0 {
+			continue
+		}
 		media, _, _ := strings.Cut(res.Header.Get("Content-Type"), ";")
 		matches(t, x.method+" "+x.target, answer.Value.Content[media], media, text)
 	}

@@ -11,7 +11,6 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/intake"
-	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -25,7 +24,6 @@ func (c *cluster) stageFile(p intake.IntakePart, continues bool, name string) er
 }
 
 func TestIntakeReplacesOnlyTheAppsOwnFiles(t *testing.T) {
-	runtest.Slow(t)
 	c := startShop(t, workload.Protection{})
 	ctx, admin, b := t.Context(), c.As(auth.RoleAdmin), c.running()
 	path, foreign := filepath.Join(t.TempDir(), "photos"), t.TempDir()

@@ -44,7 +44,6 @@ func (r *receiver) commit() {
 
 func TestSendUploadsOnlyChangesAfterTheStop(t *testing.T) {
 	runtest.Slow(t)
-	t.Parallel()
 	const large = 1 << 20
 	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "counter")
 	transfertest.Fill(t, dir)
@@ -74,7 +73,6 @@ func TestSendUploadsOnlyChangesAfterTheStop(t *testing.T) {
 
 func TestSendDoesNotStopAfterARefusedUpload(t *testing.T) {
 	runtest.Slow(t)
-	t.Parallel()
 	refusal := errors.New("the disk is full")
 	source := Source{Path: t.TempDir(), Upload: func(io.Reader) error { return refusal }}
 	err := Send(t.Context(), []Source{source}, func() error { return errors.New("stopped") })
