@@ -3,6 +3,8 @@ package volume
 import (
 	"archive/tar"
 	"bytes"
+	"encoding/json"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,16 +18,21 @@ import (
 
 // stageFile uploads an empty file for a part of the app farm.
 func (c *cluster) stageFile(p intake.IntakePart, continues bool, name string) error {
-	var archive bytes.Buffer
-	w := tar.NewWriter(&archive)
+	head, err := json.Marshal(p)
+	c.Must(err)
+	body := bytes.NewBuffer(head)
+	w := tar.NewWriter(body)
 	c.Must(w.WriteHeader(&tar.Header{Name: name, Mode: 0o600, Uid: os.Getuid(), Gid: os.Getgid()}))
 	c.Must(w.Close())
-	return intake.Upload(c.t.Context(), c.As(auth.RoleAdmin), "farm", p, continues, &archive)
+	upload := intake.IntakeUpload{App: "farm", Continue: continues, From: body}
+	_, err = intake.Stage.Run(c.t.Context(), c.Service.Router, auth.Admin("anna"), upload)
+	return err
 }
 
 func TestIntakeReplacesOnlyTheAppsOwnFiles(t *testing.T) {
 	c := startShop(t, workload.Protection{})
 	ctx, admin, b := t.Context(), c.As(auth.RoleAdmin), c.running()
+	b.fake.Intercept(func(_ string, _ http.ResponseWriter, _ *http.Request, serve func()) { serve() }) // allows removals
 	path, foreign := filepath.Join(t.TempDir(), "photos"), t.TempDir()
 	c.Must(os.WriteFile(foreign+"/mine", nil, 0o600))
 	hostPath := intake.IntakePart{Node: b.ID, Key: "farm:" + path, Path: path, Staging: "a"}
