@@ -23,7 +23,7 @@ import (
 const exclusiveTime = 90 * time.Second
 
 // exclusiveApp has one service for each sub, each of which writes to a place of its own and takes no notice of a stop
-// signal.
+// signal. The places are below /run, because a drain would not part a service from files that may be data.
 const exclusiveApp = "name: x\nservices:\n"
 
 const exclusiveService = `  %s:
@@ -31,7 +31,7 @@ const exclusiveService = `  %s:
     entrypoint: [/app, claim, /claim]
     command: []
     stop_grace_period: 2s
-    volumes: ["/root/%s:/claim"]
+    volumes: ["/run/claims/%s:/claim"]
     x-piccolo: {exclusive: true, move_after: 1s}
     deploy: {placement: {constraints: ["node.role==sub"]}}
 `
@@ -79,7 +79,7 @@ func (c *cluster) logConsoles() {
 func exclusivePlaces() []string {
 	var out []string
 	for _, name := range exclusiveNames {
-		out = append(out, "/root/"+name)
+		out = append(out, "/run/claims/"+name)
 	}
 	return out
 }
@@ -95,7 +95,7 @@ func (c *cluster) claims(service string) []claimed {
 	c.t.Helper()
 	var out []claimed
 	for _, b := range c.Boards()[3:] {
-		files, err := filepath.Glob(filepath.Join("/proc", strconv.Itoa(b.InitPID()), "root/root", service, "*"))
+		files, err := filepath.Glob(filepath.Join("/proc", strconv.Itoa(b.InitPID()), "root/run/claims", service, "*"))
 		if err != nil {
 			c.t.Fatal(err)
 		}
