@@ -224,7 +224,7 @@ func TestScrubReadsEveryPackOncePerCycleAndBackupRepairs(t *testing.T) {
 
 	packs := w.packs()
 	want := []string{packs[3], packs[len(packs)-2]}
-	w.flip(want[0], 5000)
+	w.flip(want[0], len(w.objects[want[0]])/2)
 	w.flip(want[1], 20)
 	var found []string
 	for day := 0; day <= days && found == nil; day++ {
