@@ -24,6 +24,8 @@ func (u pathUse) of(s *service) bool { return u.App == s.app.Record.Name && u.Se
 type hostMount struct {
 	path   string
 	writes bool
+	// target is the path in the container.
+	target string
 	// home is the Home.Node of the files, if any.
 	home string
 }
@@ -37,7 +39,7 @@ func (p *planner) hostMounts(
 	for _, m := range spec.Mounts {
 		if path := m.HostPath(volumes); path != "" {
 			if key := m.DataKey(s.app.Record.Name, volumes); !p.protected[key] && p.Homes[key].Dir == "" {
-				out = append(out, hostMount{path: path, writes: !m.ReadOnly, home: p.Homes[key].Node})
+				out = append(out, hostMount{path: path, writes: !m.ReadOnly, target: m.Target, home: p.Homes[key].Node})
 			}
 		}
 	}
@@ -82,7 +84,8 @@ func (it *item) unused(path string) bool {
 
 // tiedPath returns a host path that keeps the instance on its node, or "". A pin takes precedence over paths.
 //
-// A single instance may leave its files only if their node fails. During planned work they are not lost, so it stays.
+// A single instance may leave its files only if their node fails. During planned work they are not lost, so it stays,
+// unless they are disposable.
 func (p *planner) tiedPath(it *item) string {
 	s := it.slot.service
 	plannedWork := it.board.Node.Status == topology.StatusMaintenance && s.single()
@@ -94,7 +97,8 @@ func (p *planner) tiedPath(it *item) string {
 			return u.board == it.board && u.writes && !u.past && workload.PathsOverlap(u.Path, m.path)
 		}
 		onFileServer := it.board.Shares.Locate(m.path) != ""
-		if onFileServer || it.unused(m.path) {
+		givenUp := roams(&s.def) && slices.Contains(s.def.Disposable, m.target)
+		if onFileServer || givenUp || it.unused(m.path) {
 			continue
 		}
 		if m.writes || slices.ContainsFunc(p.paths, writer) {

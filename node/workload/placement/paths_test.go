@@ -34,6 +34,16 @@ func (s *sim) deployOn(node string, a workload.App) {
 	}
 }
 
+func TestDrainMovesAFloatingServiceAwayFromDisposableFiles(t *testing.T) {
+	s := three()
+	db := service("db", "v1", 1, binds("/srv/db"), floating)
+	db.Disposable = []string{"/srv/db"}
+	s.deployOn("n-1", app("shop", db))
+	s.boards["n-1"].Node.Status = topology.StatusMaintenance
+	s.turns(100)
+	same(t, "it runs on", s.on("shop", "db"), "1@board3")
+}
+
 func TestWhatKeepsAServiceOnItsNode(t *testing.T) {
 	for _, c := range []struct {
 		mount           string
