@@ -68,6 +68,8 @@ type board struct {
 	podman  *podman.Engine
 	fake    *podmantest.Fake
 	volumes string
+	// daemon is that of the latest boot.
+	daemon *feature.Node
 	// disk is nil while the board is off.
 	disk atomic.Pointer[mirror.Disk]
 	// busy prevents unmounting. ran is set once the service has run here.
@@ -113,6 +115,7 @@ func (b *board) boot() {
 	b.c.Must(err)
 	b.Report(b.report)
 	b.Run(func(n *feature.Node) {
+		b.daemon = n
 		n.Program, n.Podman, n.PodmanRoot = program, b.podman, b.volumes
 		n.Proc = filepath.Join(b.fake.Root(), "proc")
 		n.Prefetch = func(context.Context, workload.ContainerSpec) error { return nil }

@@ -149,6 +149,9 @@ func (v Version) Describe() string {
 		return "the backup of " + v.Written.UTC().Format(layout)
 	}
 	text := "the files on " + v.Place
+	if v.Cloned {
+		return text + " (cloned after " + v.Written.UTC().Format(layout) + ")"
+	}
 	if v.Source == Old && !v.Unsaved {
 		text = "the old copy on " + v.Place
 	}
@@ -167,7 +170,7 @@ func (p Piece) WhyWait(d Decision, restore string) string {
 			continue
 		}
 		option := fmt.Sprintf("use %s with `%s`", c.Describe(), c.Command)
-		if c.mayBeOnlyOne() {
+		if c.mayBeOnlyOne() && !c.Cloned {
 			before = append(before, option)
 		} else {
 			after = append(after, option)
@@ -182,12 +185,15 @@ func (p Piece) WhyWait(d Decision, restore string) string {
 	if p.Target != "" {
 		subject = "its anonymous volume at " + p.Target
 	}
+	missing := d.Versions[0]
 	node := "a removed node"
-	if name := d.Versions[0].Place; name != "" {
-		node = "removed node " + name
+	if missing.otherCard {
+		node = "a later card than the one in " + missing.Place
+	} else if missing.Place != "" {
+		node = "removed node " + missing.Place
 	}
 	hasReturned := len(before) > 0 || p.Target != "" && restore != ""
-	if !hasReturned {
+	if !hasReturned && !missing.otherCard {
 		before = []string{"rejoin that node"}
 	}
 	if restore != "" {

@@ -3,6 +3,7 @@ package inventory
 import (
 	"iter"
 	"slices"
+	"time"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -26,6 +27,15 @@ type Location struct {
 	// Node has the live version. Old lists the nodes with old versions, and Saved those whose writes exist elsewhere.
 	Node       string
 	Old, Saved []string
+	// Clone is set if the live version is on a card that its node no longer has.
+	Clone Clone
+}
+
+// Clone is an earlier clone of a card, from which a node has started.
+type Clone struct {
+	Node string `json:"node"`
+	// After is the last time at which the card is known to have been current.
+	After time.Time `json:"after"`
 }
 
 // Cluster holds the facts from which the versions are derived. It is not safe for concurrent use.
@@ -143,6 +153,10 @@ func (c *Cluster) locatedVersions(p Piece, l Location) []Version {
 			live.Place = removed.Name
 		}
 	}
+	if n := c.node(l.Clone.Node); n != nil {
+		live.Place = n.Name
+		live.otherCard = true
+	}
 
 	versions := []Version{live}
 	nameIsBack := slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Name == live.Place })
@@ -165,6 +179,11 @@ func (c *Cluster) locatedVersions(p Piece, l Location) []Version {
 			old.Unsaved = !p.Disposable && !slices.Contains(l.Saved, node.ID)
 			isSameBoard := node.Name == live.Place || !nameIsBack && !recorded
 			old.returned = live.Removed && old.Unsaved && isSameBoard
+			if node.ID == l.Clone.Node {
+				old.Cloned = true
+				old.Written = l.Clone.After
+				old.returned = false
+			}
 			versions = append(versions, old)
 		}
 	}

@@ -37,6 +37,10 @@ type Version struct {
 	Removed bool `json:"-"`
 	// Blank means that the node was asked, and has no files.
 	Blank bool `json:"-"`
+	// Cloned means that the files are on an earlier clone of the node's card. Written is then Clone.After.
+	Cloned bool `json:"-"`
+	// otherCard means that the version counts as removed, because such a clone has replaced its card.
+	otherCard bool
 	// users lists the planned instances that mount the version.
 	users []*workload.Instance
 	// returned means that the node is probably the removed one that had the live version.

@@ -40,7 +40,7 @@ func (s *Service) Inventory() Inventory {
 
 func (s *Service) plainLocation(key string) (inventory.Location, bool) {
 	l, located := s.Location(key)
-	return inventory.Location{Node: l.Node, Old: l.Old, Saved: l.Saved}, located
+	return inventory.Location{Node: l.Node, Old: l.Old, Saved: l.Saved, Clone: l.Clone}, located
 }
 
 // Piece returns some data with its versions on nodes.

@@ -60,6 +60,8 @@ type Location struct {
 	Recalled int64 `json:"recalled,omitempty"`
 	// Early means that the files came to the node before their app was deployed.
 	Early bool `json:"early,omitempty"`
+	// Clone is set if Node stands for a card that an earlier clone has replaced.
+	Clone inventory.Clone `json:"clone,omitzero"`
 }
 
 // Service finds, locates and holds volumes. It works on every master.
@@ -72,6 +74,7 @@ type Service struct {
 	h         *feature.Host
 	locations *records.Set[Location]
 	holds     *records.Set[holdRecord]
+	cards     *records.Set[card]
 	downloads downloads
 	// asked holds the searches of findReturned that have been answered.
 	asked map[search]bool
@@ -81,6 +84,7 @@ type Service struct {
 func ServeNode(n *feature.Node) {
 	servePrefetch(n)
 	serveNotes(n)
+	serveStamp(n)
 }
 
 // New adds the records and their effect on placement to a node.
@@ -106,6 +110,9 @@ func New(h *feature.Host) *Service {
 			Limit:  maxHolds,
 			Full:   "try again later",
 		}),
+		cards: feature.Open[card](h, records.Kind{
+			Prefix: "cards", Tag: "card", Noun: "card", List: "piccolo node ls", Format: cardsFormat, Unplanned: true,
+		}),
 	}
 	h.Homes(s.homes)
 	h.Homes(s.downloadHomes)
@@ -113,6 +120,7 @@ func New(h *feature.Host) *Service {
 	h.Reconcile(s.recoverLocations, master.ReportsChanged|master.NodesChanged|master.EpochChanged, s.locations)
 	h.Reconcile(s.forgetArrived, master.ReportsChanged|master.PlansChanged|master.NodesChanged, s.locations, s.holds)
 	h.Reconcile(s.findReturned, master.NodesChanged)
+	h.Reconcile(s.stampCards, master.ReportsChanged|master.PlansChanged|master.NodesChanged, s.locations)
 	return s
 }
 
@@ -290,6 +298,9 @@ func (s *Service) set(ctx context.Context, writes []records.Write, c choice, dat
 // locationAfter returns the Location of a piece after a choice. before is zero if it had none.
 func (s *Service) locationAfter(c choice, before Location, p inventory.Piece) Location {
 	l := Location{Key: p.Key, Path: p.Path, Node: c.node, Boards: slices.Clone(before.Boards), Early: c.early}
+	if c.node == before.Node {
+		l.Clone = before.Clone
+	}
 	l.Old = append(slices.Clone(before.Old), c.next)
 	l.Saved = append(slices.Clone(before.Saved), c.next)
 	for _, v := range p.Versions {

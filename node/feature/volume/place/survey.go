@@ -56,7 +56,9 @@ func (s *Service) Survey(ctx context.Context, v Volume, also ...string) inventor
 			if u, err := node.Stat(ctx, v.Place); err == nil {
 				version.Blank = u.Empty
 				version.Bytes = &u.Bytes
-				version.Written = u.Written
+				if !version.Cloned { // its service has touched the files since the node started
+					version.Written = u.Written
+				}
 			}
 		})
 	}
