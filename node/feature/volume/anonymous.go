@@ -152,8 +152,8 @@ func (s *server) restoreAnonymous(
 	return j.Replaced, nil
 }
 
-// settleAnonymous finds out from a node's reports whether it has given the pending volumes to their service.
-func (s *server) settleAnonymous(ctx context.Context, j *journal) error {
+// confirmHandover finds out from a node's reports whether it has given the pending volumes to their service.
+func (s *server) confirmHandover(ctx context.Context, j *journal) error {
 	r := j.Pending
 	given := func() bool {
 		return slices.ContainsFunc(s.anonymous.All(), func(v anonymous.Volume) bool {

@@ -92,7 +92,7 @@ func (s *server) openJournal(ctx context.Context) (*journal, error) {
 	case j.Pending.Image != "":
 		return j, s.settleImage(ctx, j)
 	case len(j.Pending.Anonymous) > 0:
-		return j, s.settleAnonymous(ctx, j)
+		return j, s.confirmHandover(ctx, j)
 	}
 
 	hold, err := s.holdAgain(ctx, j.Pending)

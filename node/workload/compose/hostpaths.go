@@ -90,7 +90,7 @@ func (p *project) ignoreOutdatedCopy(sp *space, u use, others []string) {
 	switch {
 	case sp.stillMountsHostPath(u), sp.wasLastMounted(from) && !sp.wasLastMounted(own):
 		sp.roots = slices.DeleteFunc(sp.roots, func(root string) bool { return root == u.rel })
-	case !sp.wasLastMounted(own): // the app was removed, and with it the revisions that tell which one it used last
+	case !sp.wasLastMounted(own): // the app was removed, and with it the revisions that show which one it used last
 		f := p.finding(written(u.rel)+" gets the files in the cluster, not those of its former host path "+from,
 			"if its conversion was rolled back, mount "+from+" instead", "services", u.service, "volumes", "~"+u.Target)
 		f.Warning = true

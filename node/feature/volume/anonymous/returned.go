@@ -26,7 +26,9 @@ func (s *Service) missingSlots() (list []missingSlot) {
 				continue
 			}
 			copies := slices.DeleteFunc(s.All(), func(v Volume) bool {
-				return v.Slot != slot || !slices.Contains(targets, v.Target) || !v.Old() || v.Saved || v.Node.Lost()
+				isAwaited := v.Slot == slot && slices.Contains(targets, v.Target)
+				isUsable := v.Old() && !v.Saved && !v.Node.Lost()
+				return !isAwaited || !isUsable
 			})
 			slices.Reverse(copies)
 			if len(copies) > 0 {
@@ -53,7 +55,7 @@ func (s *Service) Awaited(slot string) bool {
 	})
 }
 
-// homes tells the scheduler how a waiting service can get an old copy.
+// homes gives the scheduler the hint for a waiting service that can get an old copy.
 func (s *Service) homes() map[string]workload.Home {
 	homes := map[string]workload.Home{}
 	for _, m := range s.missingSlots() {

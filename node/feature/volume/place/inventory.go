@@ -59,7 +59,7 @@ func (s *Service) OnRemovedNode(v Volume) bool {
 	return v.TiedToNode() && inventory.Choose(s.Inventory().Piece(v.Data)).Action == inventory.AskRemoved
 }
 
-// addWaits makes the services wait whose Location is a removed node, and tells the scheduler how to restore what else
+// addWaits makes the services wait whose Location is a removed node, and gives the scheduler the hints for what else
 // is missing. Each service shows the backups of its whole app, because `app start --empty` gives up all of them.
 func (s *Service) addWaits(homes map[string]workload.Home) {
 	list := s.Inventory()
