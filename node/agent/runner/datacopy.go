@@ -1,11 +1,6 @@
 package runner
 
-import (
-	"slices"
-	"strings"
-
-	"piccolo.io/piccolo/node/workload"
-)
+import "piccolo.io/piccolo/node/workload"
 
 // DataCopy is a temporary copy of a service's data, for one command.
 type DataCopy struct {
@@ -22,7 +17,8 @@ type ClaimData func(id, container string) (DataCopy, bool)
 func (w *Runner) SetDataCopies(claim ClaimData) { w.claimData = claim }
 
 // isolate returns a command's instance with the copy instead of its data, and with no other way to the live services:
-// no network, no device, no namespace or socket of the host, and no writable file outside the container.
+// no network, no device, and no namespace or path of the host. Even a read-only directory can have a service's socket.
+// The project's read-only files stay, because they are mounted as secrets.
 func (c DataCopy) isolate(i workload.Instance) (workload.Instance, error) {
 	var mounts []workload.Mount
 	for _, m := range i.Spec.Only(0).Mounts {
@@ -38,8 +34,6 @@ func (c DataCopy) isolate(i workload.Instance) (workload.Instance, error) {
 			})
 		case m.Type == workload.MountVolume:
 			mounts = append(mounts, workload.Mount{Type: workload.MountVolume, Target: m.Target, NoCopy: m.NoCopy})
-		case m.ReadOnly && !mayReachServices(m.Source):
-			mounts = append(mounts, m)
 		}
 	}
 
@@ -58,11 +52,4 @@ func (c DataCopy) isolate(i workload.Instance) (workload.Instance, error) {
 	s.CDI = nil
 	s.Health = nil
 	return i, nil
-}
-
-// mayReachServices reports whether a host path is likely to have sockets or devices, which a read-only mount does not
-// protect.
-func mayReachServices(path string) bool {
-	overlaps := func(dir string) bool { return workload.PathsOverlap(path, dir) }
-	return strings.HasSuffix(path, ".sock") || slices.ContainsFunc([]string{"/run", "/var/run", "/dev", "/proc"}, overlaps)
 }

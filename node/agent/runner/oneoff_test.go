@@ -90,7 +90,7 @@ func TestOneOffOnACopyReachesNothingOfItsService(t *testing.T) {
 		db.Spec.Mounts = []workload.Mount{
 			{Type: workload.MountVolume, Source: "rows", Target: "/a"},
 			{Type: workload.MountVolume, Source: "cache", Target: "/b"},
-			{Type: workload.MountBind, Source: "/srv/config", Target: "/c", ReadOnly: true},
+			{Type: workload.MountBind, Source: "/srv/sockets", Target: "/c", ReadOnly: true},
 			{Type: workload.MountBind, Source: "/srv/dumps", Target: "/d"},
 			{Type: workload.MountBind, Source: "/run/postgresql", Target: "/e", ReadOnly: true},
 		}
@@ -108,7 +108,7 @@ func TestOneOffOnACopyReachesNothingOfItsService(t *testing.T) {
 		for _, m := range spec.Mounts {
 			mounts = append(mounts, m.Source+":"+m.Target)
 		}
-		if got, want := strings.Join(mounts, " "), "/copy/rows:/a :/b /srv/config:/c"; got != want {
+		if got, want := strings.Join(mounts, " "), "/copy/rows:/a :/b"; got != want {
 			t.Errorf("got the mounts %q, want %q", got, want)
 		}
 		if spec.NetworkMode != "none" || len(spec.Networks) > 0 || spec.Privileged {

@@ -26,7 +26,7 @@ type DataCopyRequest struct {
 	Container string `json:"container"`
 	// At selects the newest state of each volume from before that time.
 	At time.Time `json:"at"`
-	// From and Key are those of a restore. Without From, a protected volume's history is preferred to its backups.
+	// From and Key are those of a restore.
 	From string `json:"from,omitempty"`
 	Key  string `json:"key,omitempty"`
 }
@@ -76,6 +76,9 @@ func (s *server) copyData(ctx context.Context, p auth.Principal, r DataCopyReque
 		return out, api.Conflictf("service %.80q has no volume with backups or a history", r.App+"/"+r.Service).
 			WithHint("add `x-piccolo: {backup: TARGET}` or `{copies: 1}` to its volumes")
 	}
+	for _, path := range otherHostPaths(s.Apps(), r) {
+		out.Volumes = append(out.Volumes, Restored{Volume: path, Skipped: "it is shared with the live services"})
+	}
 	node, err := s.nodeForCopy(r)
 	if err != nil {
 		return out, err
@@ -95,6 +98,23 @@ func (s *server) copyData(ctx context.Context, p auth.Principal, r DataCopyReque
 	}
 	out.ID, err = made.Offer()
 	return out, err
+}
+
+// otherHostPaths returns the host paths that the request's service mounts and that are no data of its app.
+func otherHostPaths(apps []workload.App, r DataCopyRequest) (paths []string) {
+	for _, app := range apps {
+		if app.Name != r.App {
+			continue
+		}
+		data := app.Data()
+		for _, m := range app.Service(r.Service).Spec.Only(0).Mounts {
+			isData := slices.ContainsFunc(data, func(d workload.Data) bool { return d.Source() == m.Source })
+			if m.Type == workload.MountBind && !isData {
+				paths = append(paths, m.Source)
+			}
+		}
+	}
+	return paths
 }
 
 // nodeForCopy returns the node of the request's container.
@@ -117,7 +137,7 @@ func (s *server) nodeForCopy(r DataCopyRequest) (topology.Node, error) {
 func (s *server) copyPast(
 	ctx context.Context, v place.Volume, r DataCopyRequest, node topology.Node, into transfer.Place,
 ) (Restored, error) {
-	state, err := s.openPastAt(ctx, v, PastState{At: r.At, From: r.From, Key: r.Key})
+	state, err := s.openPast(ctx, v, PastState{At: r.At, From: r.From, Key: r.Key})
 	if err != nil {
 		return Restored{}, err
 	}
@@ -133,19 +153,6 @@ func (s *server) copyPast(
 		return err
 	})
 	return Restored{Volume: v.Ref(), Node: node.Name, Time: state.time, Inconsistent: state.inconsistent}, err
-}
-
-// openPastAt is like openPast, but uses the key for a protected volume only if its history does not have the time.
-func (s *server) openPastAt(ctx context.Context, v place.Volume, state PastState) (*past, error) {
-	if v.Protection.Copies == nil || state.From != "" {
-		return s.openPast(ctx, v, state)
-	}
-	found, err := s.openPast(ctx, v, PastState{At: state.At})
-	canReadBackups := state.Key != "" && v.Protection.Backup.To != ""
-	if err != nil && api.Classify(err).Kind == api.KindNotFound && canReadBackups {
-		return s.openPast(ctx, v, state)
-	}
-	return found, err
 }
 
 // CopyForCommand makes the copy for `piccolo run --at`, describes it to the user, and returns its ID. at and keyFile
