@@ -359,7 +359,7 @@ func (p *spares) restore(ctx context.Context) error {
 	before, err := db.Exec(ctx, "sh", "-ec", `sleep 2; date -u +%FT%TZ; sleep 2; psql -qc "DROP TABLE notes"`)
 	if err == nil {
 		key := filepath.Join(p.home, "piccolo", "recovery-"+testName+".key")
-		_, err = p.piccolo(ctx, "", "volume", "restore", testName+"/pgdata", "--at", before, "--key", key, "--yes")
+		_, err = p.piccolo(ctx, "", "volume", "restore", testName+"/pgdata", "--from", "shelf", "--at", before, "--key", key, "--yes")
 	}
 	if err == nil {
 		err = patiently(ctx, "the row is restored", func() error { return db.hasRow(ctx) })

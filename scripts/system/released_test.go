@@ -270,7 +270,7 @@ func (c *cluster) checkFormat3(r released) {
 	master, sub := c.Board(1), c.Board(2)
 	c.piccolo(master, ok(regexp.QuoteMeta("web: serving on [::]:8080")), "logs --previous mill/wheel")
 	afterBackup := map[released]string{format3: "2026-12-30T08:12:00Z", format4: "2026-12-31T18:58:00Z", format5: "2027-01-09T19:22:30Z"}
-	c.piccolo(master, ok(), "volume restore mill/sacks --as flour --key /root/recovery.key --at "+afterBackup[r])
+	c.piccolo(master, ok(), "volume restore mill/sacks --as flour --from usb --key /root/recovery.key --at "+afterBackup[r])
 	c.expect(master, ok(), "bash", "-o", "pipefail", "-c", "piccolo volume export piccolo-mill-flour - | tar -xO ./noise | cmp - /srv/piccolo-apps/mill/sacks/noise")
 	for from, status := range map[*lab.Board]string{master: "403", sub: "401"} {
 		c.Eventually(ready, "the website answers "+from.Name+" with "+status, func() error {
@@ -322,7 +322,7 @@ func (c *cluster) checkFormat4(r released) {
 	old, _ := r.anonymousVolumes()
 	prints("piccolo volume export dairy/cellar-"+old[:8]+" - | tar -xO ./state", "^cellar-2")
 	afterBackup := map[released]string{format4: "2026-12-31T19:00:00Z", format5: "2027-01-09T19:24:30Z"}
-	c.piccolo(master, ok(), "volume restore pail/milk --as cream --key /root/recovery.key --at "+afterBackup[r])
+	c.piccolo(master, ok(), "volume restore pail/milk --as cream --from usb --key /root/recovery.key --at "+afterBackup[r])
 	prints("piccolo volume export piccolo-pail-cream - | tar -xO ./state", "^fresh")
 }
 

@@ -166,7 +166,7 @@ func TestPostgresHistory(t *testing.T) {
 	a.must(err)
 	a.do(ok("stored on board"), "volume snapshot shop/data second")
 	s.restored(commits, time.Now(), "shop/data --snapshot first")
-	s.restored(commits, at, "shop/data --at "+at.Format(time.RFC3339)+key)
+	s.restored(commits, at, "shop/data --from usb --at "+at.Format(time.RFC3339)+key)
 	writer.Start()
 	a.recording("shop/data")
 

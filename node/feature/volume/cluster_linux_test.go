@@ -164,7 +164,13 @@ func (b *board) serveDisk(n *feature.Node) {
 		if err := json.Unmarshal(body, &q); err != nil {
 			return err
 		}
-		return d.Answer(ctx, q, func(r mirror.Reply, _ ...io.Reader) error { return json.NewEncoder(s).Encode(r) })
+		return d.Answer(ctx, q, func(r mirror.Reply, data ...io.Reader) error {
+			if err := json.NewEncoder(s).Encode(r); err != nil {
+				return err
+			}
+			_, err := io.Copy(s, io.MultiReader(data...))
+			return err
+		})
 	})
 	var wanted atomic.Pointer[diskserver.Disk]
 	n.OnPlan("disks", func(plan json.RawMessage) {

@@ -15,8 +15,11 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/feature/volume/history"
+	"piccolo.io/piccolo/node/feature/volume/volumebackup"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // startProtected returns a cluster whose volume has a current copy. The writer and the copy are the subs.
@@ -219,6 +222,62 @@ func TestRestoreRefusesAGap(t *testing.T) {
 	}
 	_, err := history.At(t.Context(), r, ranges[1].From.Add(-time.Millisecond))
 	c.WantError(err, api.KindNotFound, "its history")
+}
+
+// startBackedUpDisk is startProtected with a backup that has one write. Only `backup now` makes another.
+func startBackedUpDisk(t *testing.T) (c *cluster, writer, replica *board, key string) {
+	usb := t.TempDir()
+	c, writer, replica = startProtected(t)
+	key = string(c.addTarget(usb).Encode())
+	admin := c.As(auth.RoleAdmin)
+	daily := workload.BackupPolicy{To: "usb", Every: topology.Duration(24 * time.Hour)}
+	app := protectedApp("shop", 1, workload.Protection{Copies: new(1), Size: 64 << 20, Backup: daily})
+	_, err := api.DeployApp.Call(t.Context(), admin, api.DeployRequest{Name: "shop", App: app})
+	c.Must(err)
+	backUp := func() string {
+		if _, err := volumebackup.Now.Call(t.Context(), admin, volumebackup.Selection{Name: ref}); err != nil {
+			return err.Error()
+		}
+		return ""
+	}
+	runtest.Eventually(t, "the history has a base", backUp)
+	writer.commit(nil)
+	runtest.Eventually(t, "the backup", backUp)
+	return c, writer, replica, key
+}
+
+// A request for an app has the key for its plain volumes.
+func TestKeyDoesNotHideTheHistory(t *testing.T) {
+	c, writer, replica, key := startBackedUpDisk(t)
+	distinctTime(t)
+	writer.commit(nil)
+	find := func(r RestoreRequest) (history.Source, error) {
+		x, _ := c.server.nextDisk(r, nil, c.server.places.All())
+		return x.source(t.Context())
+	}
+	r := RestoreRequest{Volume: "shop", Key: key, At: distinctTime(t)}
+	near, err := find(r)
+	if err != nil || near.Node != replica.ID {
+		t.Fatalf("got %+v (%v), want the history on %s", near, err, replica.Name)
+	}
+
+	r.From = "usb"
+	if far, err := find(r); err != nil || far.Node != "" || !far.Time.Before(near.Time) {
+		t.Errorf("with a target: got %+v (%v), want the backup from before %s", far, err, near.Time)
+	}
+	_, err = find(RestoreRequest{Volume: "shop", Key: key, At: time.Unix(1e9, 0)})
+	c.WantError(err, api.KindNotFound, "no backup of")
+}
+
+// A takeover compares the two dates. The time of the upload would make the backup of an idle disk look newer than a copy.
+func TestBackupOfADiskIsDatedByItsLastWrite(t *testing.T) {
+	c, _, replica, _ := startBackedUpDisk(t)
+	versions := c.server.surveyDisk(t.Context(), c.server.places.All()[0].Data, c.server.disks.All()[0]).Versions
+	backup := versions[len(versions)-1]
+	written := replica.disk.Load().Live().Written
+	if written.IsZero() || !backup.Written.Equal(written) {
+		t.Errorf("got the backup %+v, want the date %s", backup, written)
+	}
 }
 
 // distinctTime returns a time that differs from all earlier and later events in the history, which counts milliseconds.

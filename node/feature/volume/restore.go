@@ -36,9 +36,10 @@ type RestoreRequest struct {
 	Key string `json:"key,omitempty"`
 	// TrustOldKeys allows a Key from before the cluster got new keys, and with it the backups of that time.
 	TrustOldKeys bool `json:"trust_old_keys,omitempty"`
-	// At selects the newest state from before that time. The default is the newest state.
+	// At selects the newest state from before that time. The default is the newest state. Without From, a protected
+	// volume's history is preferred to its backups.
 	At time.Time `json:"at,omitzero"`
-	// Snapshot selects a snapshot of a protected volume. With At but neither From nor Key, its history is used too.
+	// Snapshot selects a snapshot of a protected volume.
 	Snapshot string `json:"snapshot,omitempty"`
 	// Deleted selects the backups that a volume had before it was deleted and created again.
 	Deleted bool `json:"deleted,omitempty"`

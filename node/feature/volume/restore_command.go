@@ -21,7 +21,7 @@ func restoreCommand() op.Command {
 			"and the previous contents are kept until you run `piccolo volume rm --old`. " +
 			"Data that was on a lost or removed node is restored on another one. " +
 			"--all restores only such data, so it is safe to repeat. " +
-			"With --at or --snapshot, but neither --from nor --key, a protected volume is restored from its history, " +
+			"With --snapshot, or with --at but no --from, a protected volume is restored from its history, " +
 			"together with the other volumes on its disk, and its previous state is kept as a snapshot. " +
 			"The old copy of an anonymous volume, as `piccolo volume ls` names it, " +
 			"goes back to its service without any option.",
@@ -109,8 +109,8 @@ func keyForState(ctx context.Context, c op.Doer, r RestoreRequest, file string) 
 	return volumebackup.KeyFor(ctx, c, file)
 }
 
-// needsBackups reports whether a request without a key is for backups. A key selects them, so it must not be added to
-// a request for the history or a snapshot of a protected volume: the backup may have an older state.
+// needsBackups reports whether a request without a key is for backups. The key does not leave this machine for the
+// history or a snapshot of a protected volume.
 func needsBackups(ctx context.Context, c op.Doer, r RestoreRequest) (bool, error) {
 	if r.Snapshot != "" {
 		return false, nil

@@ -42,6 +42,17 @@ func (b bundles) Prepare(context.Context) (api.Bundle, error) { return b, nil }
 func (bundles) Close() error                                  { return nil }
 func (bundles) Write(io.Writer) (clusterbackup.Info, error)   { return clusterbackup.Info{}, nil }
 
+// addTarget makes a directory the target usb, and returns the recovery key.
+func (c *cluster) addTarget(dir string) clusterbackup.Key {
+	key, err := clusterbackup.NewKey("home", c.CA.Fingerprint(), time.Now())
+	c.Must(err)
+	c.server.Backups = bundles{key: key}
+	r := volumebackup.TargetRequest{Name: "usb", Config: target.Config{URL: dir}, Node: c.Main.Name}
+	_, err = volumebackup.AddTarget.Call(c.t.Context(), c.As(auth.RoleAdmin), r)
+	c.Must(err)
+	return key
+}
+
 // startBackedUpShop starts a plain volume with backups, and returns the board that runs its service.
 func startBackedUpShop(t *testing.T) (c *cluster, on *board, key clusterbackup.Key, usb string) {
 	usb, ctx := t.TempDir(), t.Context()
@@ -54,13 +65,9 @@ func startBackedUpShop(t *testing.T) (c *cluster, on *board, key clusterbackup.K
 	c = startShop(t, workload.Protection{})
 	admin := c.As(auth.RoleAdmin)
 	on = c.running()
-	key, err := clusterbackup.NewKey("home", c.CA.Fingerprint(), time.Now())
-	c.Must(err)
-	c.server.Backups = bundles{key: key}
-	_, err = volumebackup.AddTarget.Call(ctx, admin, volumebackup.TargetRequest{Name: "usb", Config: target.Config{URL: usb}, Node: c.Main.Name})
-	c.Must(err)
+	key = c.addTarget(usb)
 	app := protectedApp("shop", 1, workload.Protection{Backup: workload.BackupPolicy{To: "usb"}})
-	_, err = api.DeployApp.Call(ctx, admin, api.DeployRequest{Name: "shop", App: app})
+	_, err := api.DeployApp.Call(ctx, admin, api.DeployRequest{Name: "shop", App: app})
 	c.Must(err)
 	_, err = on.podman.EnsureVolume(ctx, podman.Volume{Name: podmanName})
 	c.Must(err)

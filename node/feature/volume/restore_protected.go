@@ -93,7 +93,8 @@ func (x *diskRestore) run(ctx context.Context) (err error) {
 	if err := x.places.Restarting(x.disk.Writer); err != nil {
 		return err
 	}
-	if x.history.Missing(x.disk) && x.fromTarget() && x.As == "" && !x.IgnoreNewer {
+	fromTarget := src.Node == ""
+	if x.history.Missing(x.disk) && fromTarget && x.As == "" && !x.IgnoreNewer {
 		backup := inventory.Version{Source: inventory.Backup, Written: src.Time}
 		if err := checkNewest(x.surveyDisk(ctx, x.volume.Data, x.disk), backup); err != nil {
 			return err
@@ -114,7 +115,7 @@ func (x *diskRestore) run(ctx context.Context) (err error) {
 		return x.copyArchives(ctx, n, done)
 	}
 	onDisk, _ := x.disk.Volume(x.volume.Key)
-	if x.As != "" || (x.fromTarget() && !src.Continues(x.disk, onDisk)) {
+	if x.As != "" || (fromTarget && !src.Continues(x.disk, onDisk)) {
 		return x.copyFiles(ctx, src, n.ID, done)
 	}
 
@@ -167,27 +168,41 @@ func (x *diskRestore) activate(ctx context.Context, image *history.Image, node s
 	return x.journal.complete(ctx, pending.Parts)
 }
 
-// fromTarget reports whether the state comes from a backup target instead of the nodes' history.
-func (x *diskRestore) fromTarget() bool { return x.From != "" || x.Key != "" || x.All }
-
 // source finds the requested state, or sets x.archive. A connection to a target lasts until ctx ends.
+//
+// A time is looked up in the history first, because the backups may lack the last writes before it. The key does not
+// select the backups then: a request for an app has it for the plain volumes.
 func (x *diskRestore) source(ctx context.Context) (src history.Source, err error) {
-	switch local := !x.fromTarget(); {
+	switch {
 	case x.Snapshot != "":
 		return x.history.Named(ctx, x.disk, x.Snapshot)
-	case local && !x.At.IsZero():
-		return x.history.At(ctx, x.disk, x.At)
-	case local:
+	case x.From != "" || x.All || x.Deleted || x.TrustOldKeys:
+		return x.sourceOnTarget(ctx)
+	case x.At.IsZero() && x.Key == "":
 		return src, api.Invalidf("no state is selected").
 			WithHint("use --at or --snapshot for its history, or --key for its backups")
+	case x.At.IsZero():
+		return x.sourceOnTarget(ctx)
 	}
+
+	src, err = x.history.At(ctx, x.disk, x.At)
+	outsideHistory := err != nil && api.Classify(err).Kind == api.KindNotFound
+	canReadBackups := x.Key != "" && x.volume.Protection.Backup.To != ""
+	if outsideHistory && canReadBackups {
+		return x.sourceOnTarget(ctx)
+	}
+	return src, err
+}
+
+// sourceOnTarget is source for a state in the backups.
+func (x *diskRestore) sourceOnTarget(ctx context.Context) (src history.Source, err error) {
 	w, err := x.wanted()
 	if err != nil {
 		return src, err
 	}
 	if w.From = cmp.Or(x.From, x.volume.Protection.Backup.To); w.From == "" {
 		return src, api.Invalidf("it has no backup target").
-			WithHint("use --from to name one, or omit --key to use its history")
+			WithHint("use --from to name one, or --at or --snapshot for its history")
 	}
 	w.Newest = x.history.Missing(x.disk) // a deleted volume can be restored only to a mounted disk
 	b, err := x.backups.Find(ctx, x.volume.Data, w)

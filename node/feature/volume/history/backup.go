@@ -26,11 +26,13 @@ func (s diskBackups) Dir(d workload.Data) string {
 	return ""
 }
 
-func (diskBackups) Uploaded(l volumebackup.Listing) (at time.Time) {
-	if list := parseObjects(l.Complete); len(list) > 0 {
-		at = time.Unix(list[len(list)-1].uploaded, 0).UTC()
+func (diskBackups) Uploaded(l volumebackup.Listing) (at, written time.Time) {
+	list := parseObjects(l.Complete)
+	if len(list) == 0 {
+		return at, written
 	}
-	return at
+	last := list[len(list)-1]
+	return time.Unix(last.uploaded, 0).UTC(), timeOf(last.written)
 }
 
 func (diskBackups) Expired(
@@ -77,7 +79,7 @@ func (s *Service) upload(ctx context.Context, u *uploader, j volumebackup.Job, r
 	}
 	err := a.run(ctx, func() (*volumebackup.Store, error) { return s.backups.Open(ctx, to) })
 	if err == nil {
-		j.SetSize(u.bytes)
+		j.Describe(u.bytes, timeOf(u.last.written))
 	}
 	return err
 }

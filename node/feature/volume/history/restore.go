@@ -61,7 +61,7 @@ func (s *Service) Prepare(ctx context.Context, r disk.Record, src Source, node s
 		exists, err := transfer.On(s.h, node).Exists(ctx, transfer.Place{Image: i.path, Path: v.Dir})
 		if err == nil && !exists {
 			err = api.Conflictf("volume %s/%s, which shares the disk, was not on it at that time", r.App, v.Name).
-				WithHint("choose a later time, or use --as")
+				WithHint("choose a later time, use --as, or restore its backup with --from")
 		}
 		if err != nil {
 			i.Close()

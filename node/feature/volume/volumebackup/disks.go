@@ -17,8 +17,8 @@ type Disks interface {
 	Dir(d workload.Data) string
 	// Uploader returns a function that backs up one disk to one target. It is not called concurrently.
 	Uploader() func(context.Context, Job) error
-	// Uploaded returns the time of the last upload, or zero.
-	Uploaded(Listing) time.Time
+	// Uploaded returns the times of the last upload and of the last write in it, or zero.
+	Uploaded(Listing) (at, written time.Time)
 	// Expired returns the objects that are no longer needed, in the order in which to delete them.
 	// Unless deleted is set, the last backup of each volume that has left the disk stays.
 	Expired(ctx context.Context, st *Store, r *Series, l Listing, now time.Time, deleted bool) ([]string, error)
@@ -38,8 +38,8 @@ type Job struct {
 	// Force asks for all writes so far, and for a check of the earlier uploads that they depend on.
 	Force bool
 	List  func(context.Context, *Store) (*Series, Listing, error)
-	// SetSize reports Status.DiskBytes.
-	SetSize func(bytes int64)
+	// Describe reports Status.DiskBytes, and the time of the last write in the backup.
+	Describe func(bytes int64, written time.Time)
 }
 
 // Label returns the job's name in messages.
@@ -54,9 +54,12 @@ func (s *Service) attemptDisk(ctx context.Context, group []task, force bool) err
 	}
 	j := Job{Data: t.data, Keep: t.keep(), Force: force}
 	j.List = func(ctx context.Context, st *Store) (*Series, Listing, error) { return s.listSeries(ctx, st, t) }
-	j.SetSize = func(bytes int64) {
+	j.Describe = func(bytes int64, written time.Time) {
 		for _, o := range group {
-			s.withState(o, func(st *state) { st.DiskBytes = bytes })
+			s.withState(o, func(st *state) {
+				st.DiskBytes = bytes
+				st.diskWritten = written
+			})
 		}
 	}
 	for _, o := range group {

@@ -171,6 +171,8 @@ type state struct {
 	failed   time.Time
 	// postponed is when an attempt last found that it must wait, and unavailable since when a node has been the cause.
 	postponed, unavailable time.Time
+	// diskWritten is the time of the last write in the backup of a disk, by its writer's clock.
+	diskWritten time.Time
 	// repeat means that the newest backup is unfinished or damaged.
 	repeat bool
 	// lacksImages means that the newest backup of the cluster's images is incomplete.
@@ -388,7 +390,7 @@ func (s *Service) loadSchedule(ctx context.Context, t task) {
 		st.Waiting = ""
 		st.unavailable = time.Time{}
 		if t.protected() {
-			st.Last = s.Disks.Uploaded(l)
+			st.Last, st.diskWritten = s.Disks.Uploaded(l)
 		} else if list := parseArchives(l.Complete); len(list) > 0 {
 			st.Archive = list[len(list)-1]
 			st.Archive.describe(meta)

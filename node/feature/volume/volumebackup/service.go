@@ -137,8 +137,8 @@ func restoreCommand(volume string) string {
 	return "`piccolo volume restore " + volume + "`"
 }
 
-// newest returns the newest backup of some data, if it has a target. The version has no date if this master knows of no
-// archive. The target may be unreachable, or have backups from a time when the volume had copies.
+// newest returns the newest backup of some data, if it has a target. The version has no date if this master knows of
+// none. The target may be unreachable, or have backups from a time when the volume had copies.
 func (s *Service) newest(d workload.Data) (inventory.Version, bool) {
 	t := taskOf(d)
 	v := inventory.Version{Source: inventory.Backup, Place: t.To}
@@ -147,7 +147,12 @@ func (s *Service) newest(d workload.Data) (inventory.Version, bool) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if st := s.laneOf(t).states[t.key()]; st != nil && st.Archive.Name != "" {
+	st := s.laneOf(t).states[t.key()]
+	switch {
+	case st == nil:
+	case t.protected():
+		v.Written = st.diskWritten
+	case st.Archive.Name != "":
 		v.Written = st.Archive.Time
 		v.Bytes = new(st.Archive.Bytes)
 	}
