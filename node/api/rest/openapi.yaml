@@ -3534,7 +3534,7 @@ components:
       properties:
         at: {description: '`at` selects the newest state of each volume from before that time.', format: date-time, type: string}
         container: {description: '`container` is the ID of the service''s container that the command will copy.', type: string}
-        from: {description: '`from` and `key` are those of a restore. Without `from`, a protected volume''s history is preferred to its backups.', type: string}
+        from: {description: '`from` and `key` are those of a restore.', type: string}
         key: {type: string}
       required: [container, at]
       type: object
@@ -3633,7 +3633,7 @@ components:
         deleted: {type: boolean}
         from: {type: string}
         key: {type: string}
-        path: {description: '`path` starts at the top of the volume, which is the default.', type: string}
+        path: {description: '`path` starts at the top of the volume, which is the default. It is written as in a listing: \xNN stands for a byte that is not UTF-8.', type: string}
         snapshot: {type: string}
         trust_old_keys: {type: boolean}
       type: object
@@ -3906,7 +3906,7 @@ components:
         deleted: {type: boolean}
         from: {type: string}
         key: {type: string}
-        path: {description: '`path` starts at the top of the volume, which is the default.', type: string}
+        path: {description: '`path` starts at the top of the volume, which is the default. It is written as in a listing: \xNN stands for a byte that is not UTF-8.', type: string}
         recursive: {description: '`recursive` also lists the contents of subdirectories.', type: boolean}
         snapshot: {type: string}
         trust_old_keys: {type: boolean}
@@ -4484,7 +4484,7 @@ components:
         deleted: {type: boolean}
         from: {type: string}
         key: {type: string}
-        path: {description: '`path` starts at the top of the volume, which is the default.', type: string}
+        path: {description: '`path` starts at the top of the volume, which is the default. It is written as in a listing: \xNN stands for a byte that is not UTF-8.', type: string}
         snapshot: {type: string}
         trust_old_keys: {type: boolean}
       type: object
@@ -4842,14 +4842,14 @@ components:
       properties:
         all: {type: boolean}
         as: {description: '`as` restores into a new volume of that name, and leaves the original and its services alone.', type: string}
-        at: {description: '`at` selects the newest state from before that time. The default is the newest state.', format: date-time, type: string}
+        at: {description: '`at` selects the newest state from before that time. The default is the newest state. Without `from`, a protected volume''s history is preferred to its backups.', format: date-time, type: string}
         deleted: {description: '`deleted` selects the backups that a volume had before it was deleted and created again.', type: boolean}
         from: {description: '`from` is a backup target. For a plain volume, the default is the one that receives its backups.', type: string}
         ignore_newer: {description: '`ignore_newer` restores missing data although a reachable node may have a newer version.', type: boolean}
         key: {description: '`key` is the content of the recovery key''s file. It is never stored.', type: string}
         node: {description: '`node` receives data that is on no reachable node. The default is the best node that can run the services.', type: string}
         skip_damaged: {description: '`skip_damaged` leaves out the files whose content is missing or damaged on the target, instead of failing.', type: boolean}
-        snapshot: {description: '`snapshot` selects a snapshot of a protected volume. With `at` but neither `from` nor `key`, its history is used too.', type: string}
+        snapshot: {description: '`snapshot` selects a snapshot of a protected volume.', type: string}
         trust_old_keys: {description: '`trust_old_keys` allows a `key` from before the cluster got new keys, and with it the backups of that time.', type: boolean}
         volume: {description: '`volume` is APP/NAME, or APP for all its volumes that have backups. `all` selects every volume whose data is missing instead.', type: string}
       type: object

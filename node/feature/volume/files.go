@@ -9,6 +9,7 @@ import (
 	"path"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
@@ -23,7 +24,8 @@ import (
 // PastPath selects a file or directory in an earlier state of a volume.
 type PastPath struct {
 	Volume string `json:"-" path:"volume"`
-	// Path starts at the top of the volume, which is the default.
+	// Path starts at the top of the volume, which is the default. It is written as in a listing: \xNN stands for a
+	// byte that is not UTF-8.
 	Path string `json:"path,omitempty"`
 	PastState
 }
@@ -31,7 +33,7 @@ type PastPath struct {
 func (r PastPath) resource() auth.Resource { return OfVolume(r.Volume) }
 
 func (r PastPath) check() error {
-	if _, err := transfer.CleanPath(r.Path); err != nil {
+	if _, err := transfer.CleanPath(transfer.UnescapePath(r.Path)); err != nil {
 		return err
 	}
 	if r.Volume == "" {
@@ -42,12 +44,22 @@ func (r PastPath) check() error {
 
 // name returns the clean form of Path, which check has accepted.
 func (r PastPath) name() string {
-	name, _ := transfer.CleanPath(r.Path)
+	name, _ := transfer.CleanPath(transfer.UnescapePath(r.Path))
 	return name
 }
 
+func (r PastPath) shownName() string { return transfer.EscapePath(r.name()) }
+
+// pathArgument returns PastPath.Path for what a user has typed: the text of a listing, or the bytes of the name itself.
+func pathArgument(text string) string {
+	if utf8.ValidString(text) {
+		return text
+	}
+	return transfer.EscapePath(text)
+}
+
 func (r PastPath) audit(verb string) (operation, resource string) {
-	return verb + " " + r.describe(), r.Volume + ":" + topology.Shorten(r.name())
+	return verb + " " + r.describe(), r.Volume + ":" + topology.Shorten(r.shownName())
 }
 
 // FilesRequest selects the files to list.
@@ -161,8 +173,8 @@ func (l *listing) add(h *tar.Header) {
 	}
 
 	f := PastFile{
-		Path: strings.Clone(h.Name), Type: "other", Mode: uint32(h.Mode & 0o7777), UID: h.Uid, GID: h.Gid,
-		Modified: h.ModTime.UTC(), Target: strings.Clone(h.Linkname),
+		Path: transfer.EscapePath(h.Name), Type: "other", Mode: uint32(h.Mode & 0o7777), UID: h.Uid, GID: h.Gid,
+		Modified: h.ModTime.UTC(), Target: transfer.EscapePath(h.Linkname),
 	}
 	switch h.Typeflag {
 	case tar.TypeReg, tar.TypeGNUSparse:
@@ -176,7 +188,7 @@ func (l *listing) add(h *tar.Header) {
 	case tar.TypeSymlink:
 		f.Type = "symlink"
 	}
-	l.files[f.Path] = f
+	l.files[strings.Clone(h.Name)] = f
 }
 
 func (s *server) downloadFile(ctx context.Context, p auth.Principal, r DownloadRequest) error {
@@ -232,7 +244,7 @@ func runFiles(ctx context.Context, c op.Doer, f filesFlags) (out op.Output, err 
 	if state.Key, err = keyForState(ctx, c, state.of(f.Volume), f.Key); err != nil {
 		return out, err
 	}
-	r := FilesRequest{PastPath: PastPath{Volume: f.Volume, Path: f.Path, PastState: state}, Recursive: f.Recursive}
+	r := FilesRequest{PastPath: PastPath{Volume: f.Volume, Path: pathArgument(f.Path), PastState: state}, Recursive: f.Recursive}
 	list, err := ListFiles.Call(ctx, c, r)
 	if err != nil {
 		return out, err

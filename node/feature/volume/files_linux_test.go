@@ -123,6 +123,28 @@ func TestOneFileIsListedDownloadedAndRestored(t *testing.T) {
 	on.wantBeside(0)
 }
 
+func TestNameThatIsNotUTF8IsListedAndRestored(t *testing.T) {
+	c, on, key, _ := startBackedUpShop(t)
+	admin, ctx := c.As(auth.RoleAdmin), t.Context()
+	const latin1, shown = "caf\xe9", `caf\xe9`
+	c.Must(os.WriteFile(on.file(latin1), []byte("old"), 0o600))
+	_, err := volumebackup.Now.Call(ctx, admin, volumebackup.Selection{Name: ref})
+	c.Must(err)
+
+	r := PastPath{Volume: ref, PastState: PastState{Key: string(key.Encode())}}
+	list, err := ListFiles.Call(ctx, admin, FilesRequest{PastPath: r})
+	if len(list.Files) != 1 || list.Files[0].Path != shown {
+		t.Fatalf("got %+v (%v), want only %s", list.Files, err, shown)
+	}
+	for _, typed := range []string{shown, latin1} {
+		c.Must(os.WriteFile(on.file(latin1), []byte("new"), 0o600))
+		r.Path = pathArgument(typed)
+		_, err = RestorePath.Call(ctx, admin, PathRestoreRequest{PastPath: r})
+		c.Must(err)
+		on.wantContent(latin1, "old")
+	}
+}
+
 func TestPathIsRestoredFromAWholeArchive(t *testing.T) {
 	c, on, photo, _ := startWithPhotos(t)
 	admin, ctx := c.As(auth.RoleAdmin), t.Context()

@@ -46,10 +46,10 @@ var RestorePath = op.Op[PathRestoreRequest, Restored]{
 
 // pathPlan is the stored form of a PathRestoreRequest. The state has no key.
 type pathPlan struct {
-	Volume string    `json:"volume"`
-	Path   string    `json:"path"`
-	State  PastState `json:"state"`
-	HasKey bool      `json:"has_key,omitempty"`
+	Volume string        `json:"volume"`
+	Path   transfer.Path `json:"path"`
+	State  PastState     `json:"state"`
+	HasKey bool          `json:"has_key,omitempty"`
 }
 
 // pathJournal is the checkpoint of the restore of a path.
@@ -63,7 +63,7 @@ type pathJournal struct {
 
 // restorePath serves RestorePath.
 func (s *server) restorePath(ctx context.Context, p auth.Principal, r PathRestoreRequest) (out Restored, err error) {
-	plan := pathPlan{Volume: r.Volume, Path: r.name(), State: r.PastState, HasKey: r.Key != ""}
+	plan := pathPlan{Volume: r.Volume, Path: transfer.Path(r.name()), State: r.PastState, HasKey: r.Key != ""}
 	plan.State.Key = ""
 	err = s.operations.Do(ctx, p, operation.Request{
 		ID: r.ID, Kind: kindRestorePath, App: OfVolume(r.Volume).App, Summary: "restore a path of " + r.Volume,
@@ -97,7 +97,7 @@ func (s *server) attemptPathRestore(ctx context.Context, p auth.Principal, plan 
 func (s *server) patchVolume(ctx context.Context, v place.Volume, plan pathPlan, j *pathJournal) (err error) {
 	var state *past
 	if j.Patch == nil {
-		if err := s.checkNotMounted(v, plan.Path); err != nil {
+		if err := s.checkNotMounted(v, string(plan.Path)); err != nil {
 			return err
 		}
 		if plan.HasKey {
@@ -124,7 +124,7 @@ func (s *server) patchVolume(ctx context.Context, v place.Volume, plan pathPlan,
 	node := transfer.On(s.Host, live.node.ID)
 
 	if j.Patch == nil {
-		patch, err := state.stagePatch(ctx, node, live, plan.Path)
+		patch, err := state.stagePatch(ctx, node, live, string(plan.Path))
 		if err != nil {
 			return err
 		}
@@ -201,7 +201,7 @@ func (s *server) liveFiles(v place.Volume) (live liveFiles, err error) {
 func (p *past) stagePatch(
 	ctx context.Context, node transfer.Node, live liveFiles, name string,
 ) (patch transfer.Patch, err error) {
-	o := transfer.Options{Only: name, SkipDevices: true, NoReserve: live.small}
+	o := transfer.Options{Only: transfer.Path(name), SkipDevices: true, NoReserve: live.small}
 	if p.isWholeArchive() { // a hard link in it has no content of its own
 		err := p.headers(ctx, name, func(h *tar.Header) {
 			if h.Typeflag == tar.TypeLink && !transfer.Below(h.Linkname, name) {
@@ -287,11 +287,11 @@ func runPathRestore(ctx context.Context, c op.Doer, whole RestoreRequest, name s
 	if whole.All || whole.As != "" || whole.Node != "" || whole.IgnoreNewer || whole.SkipDamaged {
 		return op.Output{}, api.Invalidf("--path cannot be combined with --all, --as, --node, --ignore-newer or --skip-damaged")
 	}
-	r := PathRestoreRequest{PastPath: PastPath{Volume: whole.Volume, Path: name, PastState: whole.pastState()}}
+	r := PathRestoreRequest{PastPath: PastPath{Volume: whole.Volume, Path: pathArgument(name), PastState: whole.pastState()}}
 	if err := RestorePath.Check(r); err != nil {
 		return op.Output{}, err
 	}
-	question := fmt.Sprintf("Replace %s in %s with an earlier state, while its services run?", r.name(), r.Volume)
+	question := fmt.Sprintf("Replace %s in %s with an earlier state, while its services run?", r.shownName(), r.Volume)
 	if err := op.TerminalOf(ctx).Confirm(question); err != nil {
 		return op.Output{}, err
 	}
@@ -302,7 +302,7 @@ func runPathRestore(ctx context.Context, c op.Doer, whole RestoreRequest, name s
 		return err
 	})
 
-	text := fmt.Sprintf("Restored %s to its state of %s.", r.name(), done.Time.Local().Format(time.DateTime))
+	text := fmt.Sprintf("Restored %s to its state of %s.", r.shownName(), done.Time.Local().Format(time.DateTime))
 	if done.Replaced != "" {
 		text += fmt.Sprintf(" What it replaced is kept until you run `piccolo volume rm %s --old`.", r.Volume)
 	}

@@ -37,6 +37,8 @@ const (
 	// block is the size of the smallest hole. checkEvery is the number of bytes between checks of the free space.
 	block      = 4096
 	checkEvery = 4 << 20
+	// largeFile is the size from which a file is written to the disk at once.
+	largeFile = 1 << 20
 )
 
 // extract unpacks a tar archive, which may be compressed, into dir. It reads in to the end, and never writes outside
@@ -51,7 +53,7 @@ func extract(ctx context.Context, dir string, in io.Reader, o Options) (record [
 		ctx:         ctx,
 		root:        root,
 		strip:       o.Strip,
-		only:        cmp.Or(o.Only, "."),
+		only:        cmp.Or(string(o.Only), "."),
 		skipDevices: o.SkipDevices,
 		noReserve:   o.NoReserve,
 		mayBeEmpty:  o.Continue,
@@ -421,6 +423,9 @@ func (x *extractor) writeContent(f *os.File, h *tar.Header, content io.Reader) e
 			}
 		}
 		at += int64(len(data))
+	}
+	if h.Size >= largeFile { // the disk then works during the download, instead of after it
+		_ = unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE) // the sync at the end reports errors
 	}
 	return nil
 }

@@ -223,7 +223,7 @@ func (j job) export(ctx context.Context, path string, resolved bool, out io.Writ
 	if !info.IsDir() {
 		dir = filepath.Dir(path)
 		names = []string{"./" + filepath.Base(path)}
-	} else if only := j.Options.Only; only != "" && only != "." {
+	} else if only := string(j.Options.Only); only != "" && only != "." {
 		if names, err = exportedNames(dir, only); err != nil {
 			return err
 		}

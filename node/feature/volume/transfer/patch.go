@@ -5,9 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"path"
-	"slices"
-	"strings"
 
 	"piccolo.io/piccolo/node/api"
 )
@@ -23,32 +20,12 @@ const patchedSuffix = "-part"
 type Patch struct {
 	Place Place  `json:"place"`
 	ID    string `json:"id"`
-	// Path is a result of CleanPath.
-	Path string `json:"path"`
+	Path  Path   `json:"path"`
 	// Inode is that of the staged file or directory.
 	Inode uint64 `json:"inode,omitempty"`
 	// Suffix follows the place's path in that of the old copy.
 	Suffix string `json:"suffix,omitempty"`
 }
-
-// CleanPath returns the shortest form of a path in a volume, such as "a/b" for "/a/b/". The volume's top is ".".
-func CleanPath(name string) (string, error) {
-	parts := strings.Split(name, "/")
-	if slices.Contains(parts, "..") || strings.ContainsRune(name, 0) {
-		return "", api.Invalidf("invalid path %.200q: it must stay inside the volume", name).
-			WithHint("write it from the top of the volume, without `..`")
-	}
-	if len(name) > maxName {
-		return "", api.Invalidf("invalid path %.200q: the limit is %d bytes", name, maxName)
-	}
-	return path.Clean("./" + name), nil
-}
-
-// maxName limits the length of a path.
-const maxName = 4096
-
-// Below reports whether name is dir or is inside it. Both are results of CleanPath.
-func Below(name, dir string) bool { return dir == "." || strings.HasPrefix(name+"/", dir+"/") }
 
 // NoSuchPath returns the error for a path that an earlier state lacks.
 func NoSuchPath(name string) error {
@@ -58,13 +35,13 @@ func NoSuchPath(name string) error {
 
 // ExportPath is like Export for one path of a place in an image, and the directories above it.
 func (n Node) ExportPath(ctx context.Context, p Place, name string, w io.Writer) error {
-	_, err := n.run(ctx, job{Do: doExport, Place: p, Options: Options{Only: name}}, nil, w)
+	_, err := n.run(ctx, job{Do: doExport, Place: p, Options: Options{Only: Path(name)}}, nil, w)
 	return err
 }
 
 // StagePatch is like Stage, but prepares only the replacement of one path. The place must be an existing directory.
 func (n Node) StagePatch(ctx context.Context, p Place, name string, r io.Reader, o Options) (Patch, error) {
-	patch := Patch{Place: p, ID: newID(), Path: name}
+	patch := Patch{Place: p, ID: newID(), Path: Path(name)}
 	j := patch.job(doStagePatch)
 	j.Options = o
 	var answer bytes.Buffer
@@ -90,5 +67,7 @@ func (n Node) ApplyPatch(ctx context.Context, p Patch) (kept string, err error) 
 func (n Node) DiscardPatch(ctx context.Context, p Patch) {
 	(&Staged{node: n, job: job{Place: p.Place, ID: p.ID}}).Discard(ctx)
 }
+
+func (p Patch) name() string { return string(p.Path) }
 
 func (p Patch) job(do string) job { return job{Do: do, Place: p.Place, ID: p.ID, Patch: p} }

@@ -105,10 +105,10 @@ func (j job) stagePatch(ctx context.Context, place, staging string, in io.Reader
 	if err := stage(ctx, place, staging, in, j.Options); err != nil {
 		return err
 	}
-	if p.Inode, err = inodeBelow(staging, p.Path); err != nil {
+	if p.Inode, err = inodeBelow(staging, p.name()); err != nil {
 		_ = os.RemoveAll(staging) // the caller discards it too
 		if errors.Is(err, fs.ErrNotExist) {
-			return NoSuchPath(p.Path)
+			return NoSuchPath(p.name())
 		}
 		return err
 	}
@@ -123,9 +123,9 @@ func (p Patch) openLive(place string) (descent, error) {
 	} else if !info.IsDir() {
 		return descent{}, api.Invalidf("the volume is a single file").WithHint("restore it without --path")
 	}
-	live, err := descend(place, p.Path, maxName, false)
+	live, err := descend(place, p.name(), maxName, false)
 	if errors.Is(err, unix.ENOTDIR) {
-		obstacle := path.Join(strings.Split(p.Path, "/")[:live.depth+1]...)
+		obstacle := path.Join(strings.Split(p.name(), "/")[:live.depth+1]...)
 		return live, api.Conflictf("%.200q is now a symbolic link or a file, not a directory", obstacle).
 			WithHint("restore that path instead")
 	}
@@ -136,7 +136,7 @@ func (p Patch) openLive(place string) (descent, error) {
 // the former one is never in the staging directory, which is deleted without asking.
 func (p Patch) applyPatch(place, staging string) (kept string, err error) {
 	kept = place + p.Suffix
-	inOldCopy, err := inodeBelow(kept, p.Path)
+	inOldCopy, err := inodeBelow(kept, p.name())
 	switch {
 	case err == nil && inOldCopy != p.Inode: // an earlier attempt has made the exchange
 		return kept, syncBeside(place)
@@ -152,7 +152,7 @@ func (p Patch) applyPatch(place, staging string) (kept string, err error) {
 	if _, err := os.Lstat(staging); err != nil {
 		return "", api.Conflictf("the restored files have disappeared from the node").WithHint("try again")
 	}
-	if _, err := inodeBelow(staging, p.Path); errors.Is(err, fs.ErrNotExist) { // an earlier attempt has added it
+	if _, err := inodeBelow(staging, p.name()); errors.Is(err, fs.ErrNotExist) { // an earlier attempt has added it
 		return "", syncBeside(place)
 	} else if err != nil {
 		return "", err
@@ -163,7 +163,7 @@ func (p Patch) applyPatch(place, staging string) (kept string, err error) {
 		return "", err
 	}
 	defer live.close()
-	staged, err := descend(staging, p.Path, live.depth, false)
+	staged, err := descend(staging, p.name(), live.depth, false)
 	if err != nil {
 		return "", err
 	}
@@ -172,14 +172,14 @@ func (p Patch) applyPatch(place, staging string) (kept string, err error) {
 	if err == nil {
 		return "", syncBeside(place)
 	}
-	parentsExist := live.depth == strings.Count(p.Path, "/")
+	parentsExist := live.depth == strings.Count(p.name(), "/")
 	if parentsExist && errors.Is(err, fs.ErrExist) {
 		err = p.exchange(staged, live, kept, staging)
 	}
 	if errors.Is(err, fs.ErrExist) || errors.Is(err, fs.ErrNotExist) {
-		return "", api.Conflictf("a service has just changed %.200q", p.Path).WithHint("try again")
+		return "", api.Conflictf("a service has just changed %.200q", p.name()).WithHint("try again")
 	} else if err != nil {
-		return "", api.Conflictf("cannot replace %.200q: %w", p.Path, err)
+		return "", api.Conflictf("cannot replace %.200q: %w", p.name(), err)
 	}
 	return kept, syncBeside(place)
 }
@@ -189,7 +189,7 @@ func (p Patch) exchange(staged, live descent, kept, staging string) error {
 	if err := os.Mkdir(kept, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	old, err := descend(kept, p.Path, maxName, true)
+	old, err := descend(kept, p.name(), maxName, true)
 	if err != nil {
 		return err
 	}
@@ -206,12 +206,12 @@ func (p Patch) exchange(staged, live descent, kept, staging string) error {
 
 // withdraw moves the staged file out of the old copy again, and deletes that.
 func (p Patch) withdraw(kept, staging string) error {
-	old, err := descend(kept, p.Path, maxName, false)
+	old, err := descend(kept, p.name(), maxName, false)
 	if err != nil {
 		return err
 	}
 	defer old.close()
-	staged, err := descend(staging, p.Path, maxName, false)
+	staged, err := descend(staging, p.name(), maxName, false)
 	if err != nil {
 		return err
 	}
@@ -225,8 +225,8 @@ func (p Patch) withdraw(kept, staging string) error {
 
 // dropEmpty removes the directories that were made for the old copy, as far as they are empty.
 func (p Patch) dropEmpty(kept string) {
-	for depth := strings.Count(p.Path, "/") - 1; depth >= 0; depth-- {
-		if d, err := descend(kept, p.Path, depth, false); err == nil {
+	for depth := strings.Count(p.name(), "/") - 1; depth >= 0; depth-- {
+		if d, err := descend(kept, p.name(), depth, false); err == nil {
 			_ = unix.Rmdir(d.path()) // otherwise `volume rm --old` deletes it
 			d.close()
 		}

@@ -26,7 +26,7 @@ func newPatchTest(t *testing.T) patchTest {
 }
 
 func (x patchTest) stage(name string) (Patch, error) {
-	return inProcess().StagePatch(x.Context(), Place{Path: x.volume}, name, exported(x.T, x.earlier), Options{Only: name})
+	return inProcess().StagePatch(x.Context(), Place{Path: x.volume}, name, exported(x.T, x.earlier), Options{Only: Path(name)})
 }
 
 func (x patchTest) wantFile(name, want string) {

@@ -96,8 +96,8 @@ type Options struct {
 	Size int64 `json:"size,omitempty"`
 	// Strip is the number of leading components to remove from each path.
 	Strip int `json:"strip,omitempty"`
-	// Only limits an import or export to one path and the directories above it. It is a result of CleanPath.
-	Only string `json:"only,omitempty"`
+	// Only limits an import or export to one path and the directories above it.
+	Only Path `json:"only,omitempty"`
 	// File is Usage.File of the exported place.
 	File bool `json:"file,omitempty"`
 	// Created becomes Usage.Created of the place. By default, the place keeps its own.
