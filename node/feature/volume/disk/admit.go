@@ -352,14 +352,23 @@ func (s *Service) measurePlainData(
 		return u, api.Invalidf("%s is a single file, but only a directory can have copies", d.Path).
 			WithHint("mount its directory instead")
 	case !u.Exists && len(u.Kept) > 0:
-		return u, api.Conflictf("node %s has only an old copy of volume %s/%s, in %s",
-			s.nameOf(node), d.App, d.Name, u.Kept[len(u.Kept)-1]).
-			WithHint("to start empty, delete it with `piccolo volume rm`; to use it, rename it to %s", u.Path)
+		return u, errOnlyOldCopies(s.nameOf(node), d.App+"/"+d.Name, u)
 	case !u.Exists && d.Path != "" && len(s.places.Nodes(d)) > 0:
 		return u, api.Conflictf("node %s does not have %s", s.nameOf(node), d.Path).
 			WithHint("mount its disk, or create the directory")
 	}
 	return u, nil
+}
+
+// errOnlyOldCopies returns the error for a volume of which a node has nothing but what was replaced.
+func errOnlyOldCopies(node, volume string, u transfer.Usage) *api.Error {
+	whole := u.LastWholeCopy()
+	if whole == "" {
+		return api.Conflictf("node %s has only some replaced files of volume %s, in %s", node, volume, u.Kept[len(u.Kept)-1]).
+			WithHint("to start empty, delete them with `piccolo volume rm`; to use a backup, run `piccolo volume restore`")
+	}
+	return api.Conflictf("node %s has only an old copy of volume %s, in %s", node, volume, whole).
+		WithHint("to start empty, delete it with `piccolo volume rm`; to use it, rename it to %s", u.Path)
 }
 
 // placeNewDisk chooses the writer and the copies of a new disk, and makes r its first record. If dataNode has plain

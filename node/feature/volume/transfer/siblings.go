@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -11,6 +12,17 @@ const (
 	newSuffix = ".piccolo-new-"
 	oldSuffix = ".piccolo-old-"
 )
+
+// LastWholeCopy returns the newest of Kept that has all files of the place, or "". The others have only what a delivery
+// has removed, or what the restore of one path has replaced.
+func (u Usage) LastWholeCopy() string {
+	for _, dir := range slices.Backward(u.Kept) {
+		if !strings.HasSuffix(dir, removedSuffix) && !strings.HasSuffix(dir, patchedSuffix) {
+			return dir
+		}
+	}
+	return ""
+}
 
 // siblings returns the paths that consist of path, suffix and any text, in sorted order.
 func siblings(path, suffix string) []string {
