@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -25,6 +26,8 @@ type fetcher struct {
 	ctx    context.Context
 	open   map[packName]*openPack
 	buffer *bufio.Reader
+	// frames has the frames of the current window, and previous those of the one before it.
+	frames, previous []byte
 	// unopenable has the errors of the packs of which nothing can be read, so that each is not tried for every file.
 	unopenable map[packName]error
 }
@@ -39,14 +42,18 @@ func (x *Index) newFetcher(ctx context.Context) *fetcher {
 	}
 }
 
-// fill sets the frames of a window's chunks. It leaves those of a damaged part of a pack nil.
+// fill sets the frames of a window's chunks. It leaves those of a damaged part of a pack nil. They are valid until the
+// second call after this one.
 func (f *fetcher) fill(window []step) error {
 	var steps []*step
+	size := 0
 	for i := range window {
 		if window[i].header == nil {
 			steps = append(steps, &window[i])
+			size += int(window[i].chunk.length)
 		}
 	}
+	f.frames, f.previous = slices.Grow(f.previous[:0], size), f.frames
 	lean.SortFunc(steps, func(a, b *step) int {
 		return cmp.Or(cmp.Compare(a.chunk.pack, b.chunk.pack), cmp.Compare(a.chunk.offset, b.chunk.offset))
 	})
@@ -73,6 +80,12 @@ func (f *fetcher) read(info packInfo, steps []*step) error {
 	if err != nil {
 		return err
 	}
+	if left, truncated := p.plain.(*remains); truncated {
+		steps = slices.DeleteFunc(slices.Clone(steps), func(s *step) bool { return s.chunk.end() > left.length })
+	}
+	if len(steps) == 0 {
+		return errBeyondRemains
+	}
 	return f.repository.blameObject(f.ctx, func() error {
 		defer p.closeStream()
 		at := int64(steps[0].chunk.offset)
@@ -88,7 +101,7 @@ func (f *fetcher) read(info packInfo, steps []*step) error {
 			if _, err := f.buffer.Discard(int(int64(s.chunk.offset) - at)); err != nil {
 				return err
 			}
-			frame := make([]byte, s.chunk.length)
+			frame := f.newFrame(int(s.chunk.length))
 			if _, err := io.ReadFull(f.buffer, frame); err != nil {
 				return err
 			}
@@ -97,6 +110,16 @@ func (f *fetcher) read(info packInfo, steps []*step) error {
 		}
 		return nil
 	})
+}
+
+// newFrame returns a part of f.frames, unless that lacks the room, as it does outside fill and after a failed read.
+func (f *fetcher) newFrame(size int) []byte {
+	start := len(f.frames)
+	if start+size > cap(f.frames) {
+		return make([]byte, size)
+	}
+	f.frames = f.frames[:start+size]
+	return f.frames[start:]
 }
 
 func (f *fetcher) openPack(info packInfo) (p *openPack, err error) {
@@ -111,6 +134,9 @@ func (f *fetcher) openPack(info packInfo) (p *openPack, err error) {
 		p.plain, err = f.recovery.DecryptAt(p, info.size)
 		return err
 	})
+	if errors.Is(err, ErrDamaged) {
+		p.plain, err = p.openRemains()
+	}
 	if err != nil {
 		f.unopenable[info.name] = err
 		return nil, err

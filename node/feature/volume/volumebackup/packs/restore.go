@@ -93,6 +93,7 @@ func (x *Index) eachContent(ctx context.Context, top string, visit func(*fileCon
 	}
 	defer decoder.Close()
 
+	// The channel has no buffer, so a window has been used up when the next one is received. See fetcher.fill.
 	windows := make(chan []step)
 	running, ctx := errgroup.WithContext(ctx)
 	running.Go(func() error {
@@ -230,7 +231,6 @@ func (a *assembler) next() (step, error) {
 		}
 	}
 	s := a.window[0]
-	a.window[0] = step{} // frees its frame
 	a.window = a.window[1:]
 	return s, nil
 }

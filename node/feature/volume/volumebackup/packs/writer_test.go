@@ -204,6 +204,37 @@ func TestDamagedFilesCanBeLeftOut(t *testing.T) {
 	}
 }
 
+func TestRestoreOfSeveralWindows(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.chunkSize, w.packSize = windowBytes/4, 2*windowBytes
+	w.fill(10, windowBytes/4) // the third window reuses the buffer of the first
+	w.backUp()
+	w.wantRestores(w.newest())
+}
+
+func TestTruncatedPackLosesOnlyItsEnd(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.chunkSize, w.packSize = 2*ageBlock, 16*ageBlock
+	w.fill(4, 2*ageBlock) // random, so that compression changes no size by much
+	w.write("./copy", w.volume["./album/photo-000"].content)
+	w.backUp()
+	pack := w.packs()[0]
+	w.objects[pack] = w.objects[pack][:5*ageBlock+ageBlock/2]
+
+	x := w.open(w.newest())
+	dropped, err := x.DropDamaged(t.Context(), io.Discard)
+	if want := []string{"album/photo-002", "album/photo-003"}; err != nil || !slices.Equal(dropped, want) {
+		t.Errorf("left out %q (%v), want %q", dropped, err, want)
+	}
+	for _, name := range []string{"./album/photo-001", "./copy"} {
+		if got, err := w.restore(w.newest(), name); got[name] != w.volume[name].content {
+			t.Errorf("%s restores to other content: %v", name, err)
+		}
+	}
+}
+
 func TestStampOfATornFileIsForgotten(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
