@@ -108,7 +108,7 @@ var ErrOnlyKey = errors.New("it is only a recovery key, and names no backup targ
 
 // Parse parses the output of Encode. Its errors quote no secret.
 func Parse(text []byte) (k Kit, err error) {
-	if k.Key, err = clusterbackup.ParseKey(text); err != nil {
+	if k.Key, err = parseKey(text); err != nil {
 		return Kit{}, err
 	}
 	number := 0
@@ -131,6 +131,17 @@ func Parse(text []byte) (k Kit, err error) {
 		return Kit{}, err
 	}
 	return k, nil
+}
+
+// parseKey is clusterbackup.ParseKey for a file that may have lost its line breaks, as it does in a password field.
+func parseKey(text []byte) (clusterbackup.Key, error) {
+	plain := strings.TrimSpace(textfile.Decode(string(text)))
+	isOneComment := strings.HasPrefix(plain, "#") && !strings.Contains(plain, "\n")
+	if isOneComment && strings.Contains(plain, "AGE-SECRET-KEY-") {
+		return clusterbackup.Key{}, api.Invalidf("the file with the recovery key has lost its line breaks: " +
+			"start a new line before each `# ` and before AGE-SECRET-KEY")
+	}
+	return clusterbackup.ParseKey(text)
 }
 
 // parseLine sets the field that a line has, if any.
@@ -177,7 +188,7 @@ func ReadKey(file string) (clusterbackup.Key, error) {
 	if err != nil {
 		return clusterbackup.Key{}, api.Invalidf("cannot read the recovery key: %w", err)
 	}
-	return clusterbackup.ParseKey(text)
+	return parseKey(text)
 }
 
 // readSmall reads no more of a file than is needed to see that it is too large for a key.

@@ -92,6 +92,7 @@ func TestDamagedKitIsRefusedWithoutItsSecrets(t *testing.T) {
 	for want, damaged := range map[string]string{
 		"mistyped or incomplete":            text[:len(text)-5],
 		"no key found":                      text[:len(text)/2],
+		"lost its line breaks":              strings.ReplaceAll(text, "\n", " "),
 		"only a recovery key":               string(key.Encode()),
 		`"# target name:" is missing`:       edit("# target name", "#"),
 		`"# target host key:" is missing`:   edit("# target host key", "#"),
