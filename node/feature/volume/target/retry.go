@@ -110,7 +110,7 @@ type replay struct {
 }
 
 // replaySize is twice the amount that an SFTP server can have left unacknowledged.
-const replaySize = 2 * requestsInFlight << 15
+const replaySize = 2 * bytesInFlight
 
 func (r *replay) Read(p []byte) (n int, err error) {
 	at := int(r.offset % replaySize)

@@ -2,6 +2,7 @@ package target
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -15,12 +16,17 @@ import (
 	"sync"
 
 	"github.com/pkg/sftp"
+	"golang.org/x/crypto/ssh"
 
 	"piccolo.io/piccolo/node/host/wake"
 )
 
-// requestsInFlight limits a transfer's buffers, of 32 KiB each.
-const requestsInFlight = 32
+const (
+	// bytesInFlight limits a transfer's buffers.
+	bytesInFlight = 1 << 20
+	// Every server accepts requests of smallRequest bytes. Those of largeRequest take less CPU time.
+	smallRequest, largeRequest = 32 << 10, 128 << 10
+)
 
 // server is a fileSystem on an SFTP server. It connects again when its connection breaks.
 type server struct {
@@ -76,7 +82,7 @@ func (s *server) connection() (_ *sftp.Client, err error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := sftp.NewClient(conn, sftp.MaxConcurrentRequestsPerFile(requestsInFlight))
+	c, err := newClient(conn)
 	if err != nil {
 		return nil, fmt.Errorf("cannot start SFTP on %s: %w", s.url.Host, err)
 	}
@@ -97,6 +103,22 @@ func (s *server) connection() (_ *sftp.Client, err error) {
 	s.client = c
 	s.disconnect = cancel
 	return c, nil
+}
+
+// newClient starts SFTP with the largest requests that the server is known to accept. The library would take the shorter
+// response of another server for the end of the file.
+func newClient(conn *ssh.Client) (*sftp.Client, error) {
+	c, err := sftp.NewClient(conn)
+	if err != nil {
+		return nil, err
+	}
+	// OpenSSH has this extension since version 8.6, and allows almost 256 KiB. Other servers have it with other limits.
+	_, hasLimits := c.HasExtension("limits@openssh.com")
+	size := smallRequest
+	if hasLimits && bytes.HasPrefix(conn.ServerVersion(), []byte("SSH-2.0-OpenSSH_")) {
+		size = largeRequest
+	}
+	return c, cmp.Or(sftp.MaxPacketUnchecked(size)(c), sftp.MaxConcurrentRequestsPerFile(bytesInFlight/size)(c))
 }
 
 // closeIfBroken reports whether a connection has failed, and then closes it. The library's errors do not always tell.
@@ -186,8 +208,8 @@ func (u *upload) resume(c *sftp.Client) (err error) {
 	if _, err := f.Seek(u.written, io.SeekStart); err != nil {
 		return err
 	}
-	_, err = f.ReadFromWithConcurrency(&u.data, requestsInFlight)
-	u.written, _ = f.Seek(0, io.SeekCurrent) // the offset of the first write that failed
+	_, err = f.ReadFromWithConcurrency(&u.data, 0) // 0 selects the limit from newClient
+	u.written, _ = f.Seek(0, io.SeekCurrent)       // the offset of the first write that failed
 	if _, can := c.HasExtension("fsync@openssh.com"); can && err == nil {
 		err = f.Sync()
 	}
@@ -243,7 +265,7 @@ func (s *server) open(ctx context.Context, name string, start, length int64) (io
 	return struct {
 		io.Reader
 		io.Closer
-	}{bufio.NewReaderSize(io.LimitReader(r, length), int(min(length, requestsInFlight<<15))), r}, nil
+	}{bufio.NewReaderSize(io.LimitReader(r, length), int(min(length, bytesInFlight))), r}, nil
 }
 
 func (s *server) readDir(ctx context.Context, name string) (files []fs.FileInfo, err error) {

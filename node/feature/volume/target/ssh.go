@@ -77,7 +77,7 @@ func connect(ctx context.Context, u *url.URL, config *ssh.ClientConfig) (*ssh.Cl
 		return nil, err
 	}
 	context.AfterFunc(ctx, func() { raw.Close() })
-	conn, channels, requests, err := ssh.NewClientConn(raw, address, config)
+	conn, channels, requests, err := ssh.NewClientConn(newBatchedConn(raw), address, config)
 	if err != nil {
 		return nil, fmt.Errorf("cannot log in to %s: %w", address, err)
 	}
