@@ -15,10 +15,9 @@ const (
 	maxLiveScans, maxPauses = 5, 2
 	// tick is longer than a tick of a file system that stores fractions of a second.
 	tick = 50 * time.Millisecond
-	// quietTime is longer than the tick of FAT. It is also the time for which a recently changed file is watched, so
-	// that most busy files are recognized before they are read.
+	// quietTime is longer than the tick of FAT. A file that has changed within this time is also watched for as long,
+	// so that most busy files are recognized before they are read.
 	quietTime = 2100 * time.Millisecond
-	recently  = time.Minute
 )
 
 // Volume is a directory or a single file.

@@ -211,11 +211,11 @@ func TestFileIsNotReadByTheScanThatFindsIt(t *testing.T) {
 	f, err := os.Open(r.dirs[0])
 	must(t, err)
 	defer f.Close()
-	all := &run{ctx: t.Context(), Options: Options{Progress: func() {}, quietTime: quietTime}, seed: maphash.MakeSeed()}
+	all := &run{ctx: t.Context(), Options: Options{Progress: func() {}, quietTime: time.Hour}, seed: maphash.MakeSeed()}
 	all.volumes = []*volume{newVolume(Volume{Dir: f, Name: ".", Sink: func(c Change) error { return r.apply(0, c) }})}
 	found, err := all.scan(sendSteady)
-	if err != nil || found != (findings{difference: true, wait: quietTime}) {
-		t.Errorf("got %+v, %v; want a difference, nothing sent, and a wait of %s", found, err, quietTime)
+	if err != nil || found != (findings{difference: true, wait: time.Hour}) {
+		t.Errorf("got %+v, %v; want a difference, nothing sent, and a wait of an hour", found, err)
 	}
 }
 

@@ -183,7 +183,7 @@ func (s *scan) maySend(e *entry, current stamp) bool {
 func (s *scan) timeToSettle(st *unix.Stat_t) time.Duration {
 	changed := time.Unix(st.Ctim.Unix())
 	hasWholeSeconds := changed.Nanosecond() == 0
-	if hasWholeSeconds || time.Since(changed).Abs() < recently {
+	if hasWholeSeconds || time.Since(changed).Abs() < s.quietTime {
 		return max(s.quietTime, tick)
 	}
 	return tick
