@@ -36,6 +36,9 @@ type Options struct {
 	Streams Streams
 	// Attach is podman.Engine.Attach.
 	Attach func(ctx context.Context, id string, o podman.ExecOptions, start func() error) (int, error)
+	// HandOver passes a stream to the master in this process, which has requested it, and reports whether that master
+	// still waits. It is used only with Only. Default: all streams use the connection.
+	HandOver func(id uint64, w streamproto.Wire) bool
 	// Features adds to reports and serves streams. Default: none.
 	Features Features
 	Checker  Checker

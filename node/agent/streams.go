@@ -41,12 +41,26 @@ func (a *Agent) OpenStream(ctx context.Context, node string, r streamproto.Strea
 
 // openStream opens a stream that the master requested. The stream ends with the session.
 func (s *session) openStream(ctx context.Context, o streamproto.Open) {
-	w, err := s.link.Stream(ctx, s.a.opts.Identity.ID, o.ID)
+	w, err := s.wireFor(ctx, o)
 	if err != nil {
 		s.a.opts.Logger.Warn("cannot open stream", "master", s.master, "error", err)
 		return
 	}
 	s.a.serve(ctx, w, o.Request)
+}
+
+// wireFor connects a stream to the master. Those of the features carry whole volumes, so they stay in memory if the master
+// is in this process. TLS and gRPC would take a third of a backup's CPU time.
+func (s *session) wireFor(ctx context.Context, o streamproto.Open) (streamproto.Wire, error) {
+	ownMaster := s.a.opts.Only && s.a.opts.HandOver != nil
+	if !ownMaster || o.Request.Feature == nil {
+		return s.link.Stream(ctx, s.a.opts.Identity.ID, o.ID)
+	}
+	mine, theirs := stream.Pipe()
+	if !s.a.opts.HandOver(o.ID, theirs) {
+		return nil, errors.New("the master no longer waits for it")
+	}
+	return mine, nil
 }
 
 // serve handles a stream request and closes the stream.

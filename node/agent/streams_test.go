@@ -223,3 +223,28 @@ func TestReconnectingDoesNotWaitForAHandler(t *testing.T) {
 	})
 	b.waitMaster("a new session", func(m *fakeMaster) bool { return len(m.hellos) > sessions })
 }
+
+func TestFeatureStreamToTheOwnMasterStaysInTheProcess(t *testing.T) {
+	handed := make(chan streamproto.Wire, 1)
+	b := newBoard(t, func(o *Options) {
+		o.Only = true
+		o.HandOver = func(_ uint64, w streamproto.Wire) bool {
+			handed <- w
+			return true
+		}
+	})
+	b.online()
+	request := streamproto.StreamRequest{Feature: &streamproto.FeatureRequest{Name: "transfer", Body: []byte("{}")}}
+	b.master.notify(workload.Notice{Open: &streamproto.Open{ID: 7, Request: request}})
+	eventually(t, "the stream", func() string {
+		if len(handed) == 0 {
+			return "it was not handed over"
+		}
+		return ""
+	})
+	c := stream.NewConn(<-handed)
+	defer c.Close()
+	if _, _, end := outcome(t, c); !strings.Contains(end.Message, "no features") {
+		t.Errorf("end of the stream = %+v, want the node's answer", end)
+	}
+}

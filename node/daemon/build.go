@@ -40,6 +40,7 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/store"
@@ -261,6 +262,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 		Identity:     identity,
 		Masters:      masters,
 		Only:         d.failover.UsesStore(),
+		HandOver:     func(id uint64, w streamproto.Wire) bool { return d.master.AcceptOwnStream(id, w) },
 		Elsewhere:    d.finder,
 		Connect:      d.links.Connect,
 		Podman:       containers{d.images.Engine(), d.health, d.features},

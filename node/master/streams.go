@@ -55,3 +55,10 @@ func (m *Master) AcceptStream(ctx context.Context, connection, node string, id u
 	}
 	return nil
 }
+
+// AcceptOwnStream is AcceptStream for this master's own node, whose agent is in the same process. It returns false if no
+// caller is waiting.
+func (m *Master) AcceptOwnStream(id uint64, w streamproto.Wire) bool {
+	s := m.sessions.Get(m.opts.Self)
+	return s != nil && s.Accept(id, w)
+}
