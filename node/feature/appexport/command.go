@@ -97,7 +97,7 @@ func run(ctx context.Context, c op.Doer, args arguments) (op.Output, error) {
 	e.result = Result{App: e.App.Name, Revision: e.App.Revision, Dir: args.Dir, Project: e.out.Name, Parts: []Part{}}
 	e.result.Running = !e.Stopped
 	if e.Unsettled {
-		e.note("revision %d may not work, because the update to it has not finished", e.App.Revision)
+		e.addDifference("revision %d may not work, because the update to it has not finished", e.App.Revision)
 	}
 
 	// The data comes last, so that it is as recent as possible.
@@ -182,7 +182,8 @@ func isRefusal(err error) bool {
 	return ok && (answer.Kind == api.KindDenied || answer.Kind == api.KindNotFound)
 }
 
-func (e *exporter) note(format string, args ...any) {
+// addDifference lists something that will differ under Docker.
+func (e *exporter) addDifference(format string, args ...any) {
 	addOnce(&e.result.Notes, fmt.Sprintf(format, args...))
 }
 

@@ -233,7 +233,7 @@ func (e *exporter) redirectVolume(m *workload.Mount) {
 		if _, declared := e.out.Volumes[m.Source]; !declared {
 			e.newVolume(m.Source)
 		}
-		e.note("the scratch volume %s outlives its containers", m.Scratch)
+		e.addDifference("the scratch volume %s outlives its containers", m.Scratch)
 	}
 	if e.out.Volumes[m.Source].OfHost() {
 		e.leaveBehind("volume %s, which Docker mounts with the same driver and options", m.Source)

@@ -146,7 +146,7 @@ func (e *exporter) addDirectory(service string, use workload.SecretUse) (string,
 func (e *exporter) giveToUser(s *workload.Service, target, source string) {
 	c, known := e.Containers[s.Name]
 	if !known || c.Problem != "" {
-		e.note("the user of %s may be unable to read the private files in %s; change their owner in %s",
+		e.addDifference("the user of %s may be unable to read the private files in %s; change their owner in %s",
 			s.Name, target, source)
 		return
 	}

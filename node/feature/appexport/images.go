@@ -36,7 +36,7 @@ func (e *exporter) addImages() error {
 		case !isRefusal(err):
 			return err
 		case e.mayBeInRegistry(image, ref):
-			e.note("%s is pulled from its registry, and may be another version: %s", part, api.Classify(err))
+			e.addDifference("%s is pulled from its registry, and may be another version: %s", part, api.Classify(err))
 		default:
 			e.lack(part, api.Classify(err).Error())
 			e.expectImage(image, ref)

@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// adaptServices changes what cannot work on one Docker host, and notes what will differ there.
+// adaptServices changes what cannot work on one Docker host, and lists what will differ there.
 func (e *exporter) adaptServices() {
 	for _, original := range e.App.Services {
 		s := e.out.Service(original.Name)
@@ -21,13 +21,22 @@ func (e *exporter) adaptServices() {
 		e.adaptInstances(s)
 		e.adaptHealth(s)
 		e.adaptTemplates(s)
-		e.noteLosses(s)
-		if l := s.Spec.Logging; l != nil && (l.Driver == "k8s-file" || l.Driver == "passthrough") { // Podman's own
-			l.Driver = "json-file"
-		}
+		adaptLogging(s)
+		e.listClusterOnlySettings(s)
 	}
 	e.adaptNetworks()
-	e.noteArchitectures()
+	e.listArchitectures()
+}
+
+// adaptLogging replaces the drivers that only Podman has.
+func adaptLogging(s *workload.Service) {
+	logging := s.Spec.Logging
+	if logging == nil {
+		return
+	}
+	if logging.Driver == "k8s-file" || logging.Driver == "passthrough" {
+		logging.Driver = "json-file"
+	}
 }
 
 func (e *exporter) adaptInstances(s *workload.Service) {
@@ -36,15 +45,17 @@ func (e *exporter) adaptInstances(s *workload.Service) {
 	}
 	s.Mode = workload.ModeReplicated
 	hasFixedPort := slices.ContainsFunc(s.Spec.Ports, func(p workload.PublishedPort) bool { return p.HostPort > 0 })
+	usesHostPorts := hasFixedPort || s.Spec.NetworkMode == "host"
 	switch {
 	case s.Gate() != "":
 		s.Replicas = 0
-		e.note("%s does not start, because a rule controls it; use `docker compose run %[1]s`", s.Name)
+		e.addDifference("%s does not start, because a rule controls it; use `docker compose run %[1]s`", s.Name)
 	case slices.Contains(e.StoppedServices, s.Name):
 		s.Replicas = 0
-		e.note("%s does not start, because it is stopped in the cluster; raise its replicas to start it", s.Name)
-	case s.Replicas > 1 && (hasFixedPort || s.Spec.NetworkMode == "host"):
-		e.note("%s has 1 replica instead of %d, because they would need the same port", s.Name, s.Replicas)
+		e.addDifference("%s does not start, because it is stopped in the cluster; raise its replicas to start it",
+			s.Name)
+	case s.Replicas > 1 && usesHostPorts:
+		e.addDifference("%s has 1 replica instead of %d, because they would need the same port", s.Name, s.Replicas)
 		s.Replicas = 1
 	}
 }
@@ -56,17 +67,25 @@ func (e *exporter) adaptHealth(s *workload.Service) {
 	case probe != nil && !probe.Dials():
 		s.Spec.Health = probe
 	case probe != nil:
-		e.note("the probes of %s do not run, and no service waits for them", s.Name)
-		for _, other := range e.out.Services {
-			for n, d := range other.DependsOn {
-				if d.Service == s.Name && d.Condition == workload.ConditionHealthy {
-					other.DependsOn[n].Condition = workload.ConditionStarted
-				}
+		e.addDifference("the probes of %s do not run, and no service waits for them", s.Name)
+		e.awaitOnlyStartOf(s.Name)
+	}
+
+	// Docker Compose refuses a start interval without a start period.
+	health := s.Spec.Health
+	if health != nil && health.StartPeriod == 0 {
+		health.StartInterval = 0
+	}
+}
+
+// awaitOnlyStartOf lets the dependents of a service start without waiting until it is healthy.
+func (e *exporter) awaitOnlyStartOf(service string) {
+	for _, dependent := range e.out.Services {
+		for n, d := range dependent.DependsOn {
+			if d.Service == service && d.Condition == workload.ConditionHealthy {
+				dependent.DependsOn[n].Condition = workload.ConditionStarted
 			}
 		}
-	}
-	if h := s.Spec.Health; h != nil && h.StartPeriod == 0 { // Docker Compose refuses it then
-		h.StartInterval = 0
 	}
 }
 
@@ -75,17 +94,22 @@ func (e *exporter) adaptTemplates(s *workload.Service) {
 	if !s.Spec.Templates {
 		return
 	}
-	e.note("the templates of %s have the values of its first instance", s.Name)
+	e.addDifference("the templates of %s have the values of its first instance", s.Name)
 	node := cmp.Or(e.Containers[s.Name].Node, "docker")
 	task := e.App.Name + "-" + s.Name + "-1"
 	values := map[string]string{
-		".Node.ID": node, ".Node.Hostname": node, ".Service.Name": e.App.Name + "_" + s.Name,
-		".Task.Slot": "1", ".Task.ID": task, ".Task.Name": task,
+		".Node.ID":       node,
+		".Node.Hostname": node,
+		".Service.Name":  e.App.Name + "_" + s.Name,
+		".Task.Slot":     "1",
+		".Task.ID":       task,
+		".Task.Name":     task,
 	}
 	fill := func(text string) string {
 		known, _ := workload.Placeholders(text)
 		for _, placeholder := range known {
-			text = strings.ReplaceAll(text, placeholder, values[strings.Trim(placeholder, "{}- ")])
+			field := strings.Trim(placeholder, "{}- ")
+			text = strings.ReplaceAll(text, placeholder, values[field])
 		}
 		return text
 	}
@@ -101,10 +125,11 @@ func (e *exporter) adaptTemplates(s *workload.Service) {
 	}
 }
 
-// noteLosses notes the settings of a service that only a cluster can honor.
-func (e *exporter) noteLosses(s *workload.Service) {
+// listClusterOnlySettings lists the settings of a service that only a cluster can honor.
+func (e *exporter) listClusterOnlySettings(s *workload.Service) {
 	if s.Web != nil {
-		e.note("nothing serves the website %s; put a proxy with its certificate and access rules before port %d of %s",
+		e.addDifference("nothing serves the website %s; "+
+			"put a proxy with its certificate and access rules before port %d of %s",
 			s.Web.Host, s.Web.Target(), s.Name)
 		for _, secret := range []string{s.Web.Secret, s.Web.Access.BasicAuth} {
 			if secret != "" {
@@ -116,22 +141,24 @@ func (e *exporter) noteLosses(s *workload.Service) {
 		e.leaveBehind("the anonymous volume %s of %s, which is disposable or separate for each instance", target, s.Name)
 	}
 	if s.Spec.Egress != nil {
-		e.note("%s may connect to any address", s.Name)
+		e.addDifference("%s may connect to any address", s.Name)
 	}
-	if s.Autoscale != nil || len(s.Rules) > 0 && s.Gate() == "" {
-		e.note("the rules of %s do not run", s.Name)
+	hasUnlistedRules := len(s.Rules) > 0 && s.Gate() == "" // adaptInstances lists a service that a rule starts
+	if s.Autoscale != nil || hasUnlistedRules {
+		e.addDifference("the rules of %s do not run", s.Name)
 	}
 	if s.Spec.HasHooks() {
-		e.note("the hooks of %s need a recent Docker Compose", s.Name)
+		e.addDifference("the hooks of %s need a recent Docker Compose", s.Name)
 	}
 	for _, p := range s.Spec.Ports {
 		address, err := netip.ParseAddr(strings.Trim(p.HostIP, "[]"))
-		if err == nil && !address.IsLoopback() && !address.IsUnspecified() {
-			e.note("%s publishes port %d on %s, which the Docker host must have", s.Name, p.HostPort, address)
+		isOnOneAddress := err == nil && !address.IsLoopback() && !address.IsUnspecified()
+		if isOnOneAddress {
+			e.addDifference("%s publishes port %d on %s, which the Docker host must have", s.Name, p.HostPort, address)
 		}
 	}
 	if len(e.App.Protections) > 0 {
-		e.note("the data has no copies and no backups")
+		e.addDifference("the data has no copies and no backups")
 	}
 }
 
@@ -143,32 +170,45 @@ func (e *exporter) adaptNetworks() {
 			continue
 		}
 		n.Name = cmp.Or(n.Name, key)
-		hasAddress := func(s workload.Service) bool {
-			return slices.ContainsFunc(s.Spec.Networks, func(use workload.NetworkUse) bool {
-				return use.Name == key && use.IPv4Address+use.IPv6Address != ""
-			})
-		}
-		if n.External = slices.ContainsFunc(e.out.Services, hasAddress); n.External {
-			e.note("network %s must exist, with a subnet for the services' addresses", n.Name)
+		n.External = e.hasFixedAddressesOn(key)
+		if n.External {
+			e.addDifference("network %s must exist, with a subnet for the services' addresses", n.Name)
 		} else {
-			e.note("the other apps on network %s are not in the export", n.Name)
+			e.addDifference("the other apps on network %s are not in the export", n.Name)
 		}
 		e.out.Networks[key] = n
 	}
 }
 
-func (e *exporter) noteArchitectures() {
+// hasFixedAddressesOn reports whether any service asks for a certain address on a network.
+func (e *exporter) hasFixedAddressesOn(network string) bool {
+	for _, s := range e.out.Services {
+		for _, use := range s.Spec.Networks {
+			hasAddress := use.IPv4Address != "" || use.IPv6Address != ""
+			if use.Name == network && hasAddress {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// listArchitectures names the nodes' architectures if the export has images or data that may depend on them.
+func (e *exporter) listArchitectures() {
 	var all []string
 	for _, c := range e.Containers {
 		if c.Arch != "" {
 			all = append(all, c.Arch)
 		}
 	}
-	if len(all) > 0 && len(e.builds)+len(e.script.volumes) > 0 {
-		slices.Sort(all)
-		e.note("the app ran on %s; another architecture may be unable to run its own images or read its databases",
-			strings.Join(slices.Compact(all), " and "))
+	hasImagesOrData := len(e.builds) > 0 || len(e.script.volumes) > 0
+	if len(all) == 0 || !hasImagesOrData {
+		return
 	}
+	slices.Sort(all)
+	names := strings.Join(slices.Compact(all), " and ")
+	e.addDifference("the app ran on %s; another architecture may be unable to run its own images or read its databases",
+		names)
 }
 
 // newService returns a service that has no network and no instances, and is never restarted.

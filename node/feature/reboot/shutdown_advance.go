@@ -241,14 +241,13 @@ func (f shutdownFacts) stop(s *Shutdown) {
 	if !s.StopAll {
 		s.Stopping = nextToStop(planned, s.Stopping, running)
 	}
-	told := slices.DeleteFunc(slices.Clone(running), func(ref string) bool {
-		return !s.StopAll && !slices.Contains(s.Stopping, ref)
-	})
-	if len(told) == 0 {
-		told = running
+	awaitsItsTurn := func(ref string) bool { return !s.StopAll && !slices.Contains(s.Stopping, ref) }
+	dueToStop := slices.DeleteFunc(slices.Clone(running), awaitsItsTurn)
+	if len(dueToStop) == 0 {
+		dueToStop = running
 	}
 	s.Message = cmp.Or(
-		phrase("waiting for %s to stop", told),
+		phrase("waiting for %s to stop", dueToStop),
 		phrase("waiting for %s to respond", silent),
 		phrase("waiting for the copies of %s", unsynced),
 	)

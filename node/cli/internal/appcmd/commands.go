@@ -20,7 +20,7 @@ type Commands struct {
 	kept deploy.KeptProject
 	// inChildren has the mounts of the app that is being deployed to child clusters.
 	inChildren workload.App
-	// parentTooOld means that the cluster cannot tell them.
+	// parentTooOld means that the cluster is too old to report those mounts.
 	parentTooOld bool
 }
 

@@ -80,7 +80,7 @@ func declaredByImage(service *workload.Service, target string) bool {
 	return service != nil && !slices.ContainsFunc(service.Spec.Mounts, mountsTarget)
 }
 
-// newNotes returns the notes that no deploy of the app has shown, or all of them if the cluster cannot tell.
+// newNotes returns the notes that no deploy of the app has shown, or all of them if the cluster does not say which.
 func (r *remarks) newNotes(ctx context.Context, conn op.Doer) []compose.Finding {
 	request := notes.ShownNotes{App: r.app}
 	for _, note := range r.notes {

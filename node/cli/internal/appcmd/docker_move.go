@@ -57,18 +57,21 @@ type dockerMove struct {
 	started bool
 }
 
-func (a *Commands) deployFromDocker(c *ucli.Context, conn *client.HTTP, args []string) (err error) {
-	if err := a.checkMayMove(c); err != nil {
+func (a *Commands) deployFromDocker(c *ucli.Context, conn *client.HTTP, args []string) error {
+	err := a.checkMayMove(c)
+	if err != nil {
 		return err
 	}
 	m := &dockerMove{Commands: a, conn: conn, steps: &kit.StepPrinter{Session: a.Session}}
 	if !c.Bool("dry-run") {
-		if m.handover, err = a.openHandover(c.Context); err != nil {
+		m.handover, err = a.openHandover(c.Context)
+		if err != nil {
 			return err
 		}
 		defer m.handover.Close()
 	}
-	if m.read, err = a.readCompose(c, conn, args); err != nil {
+	m.read, err = a.readCompose(c, conn, args)
+	if err != nil {
 		return err
 	}
 	a.remarks.app = "" // the plan shows all notes
@@ -76,20 +79,25 @@ func (a *Commands) deployFromDocker(c *ucli.Context, conn *client.HTTP, args []s
 		return err
 	}
 	notes := a.remarks.notes
-	if err := m.showPlan(c); err != nil || c.Bool("dry-run") {
+	if err := m.showPlan(c); err != nil {
 		return err
 	}
-	if err := a.Confirm(c, "Move "+display.Sanitize(m.project.Name)+" to the cluster?"); err != nil {
+	if c.Bool("dry-run") {
+		return nil
+	}
+	question := "Move " + display.Sanitize(m.project.Name) + " to the cluster?"
+	if err := a.Confirm(c, question); err != nil {
 		return err
 	}
 
 	settled, err := m.run(c)
-	m.step("")
+	m.endStep()
 	if err != nil {
 		return m.goBack(c.Context, err)
 	}
 	ctx := context.WithoutCancel(c.Context)
-	(&remarks{app: m.read.App.Name, notes: notes}).newNotes(ctx, conn) // they count as shown
+	shown := &remarks{app: m.read.App.Name, notes: notes}
+	shown.newNotes(ctx, conn) // the cluster records them, so that the next deploy does not repeat them
 	return m.finish(withContext(ctx, c), settled)
 }
 
@@ -135,6 +143,9 @@ func (m *dockerMove) record() clusterRecord {
 
 func (m *dockerMove) step(text string) { m.steps.Show(op.Progress{Text: text}) }
 
+// endStep ends the line of the current step, so that other output can follow.
+func (m *dockerMove) endStep() { m.step("") }
+
 // run does all steps after the user's consent. It returns once the app is running.
 func (m *dockerMove) run(c *ucli.Context) (api.AppDetail, error) {
 	ctx := c.Context
@@ -153,7 +164,8 @@ func (m *dockerMove) run(c *ucli.Context) (api.AppDetail, error) {
 	if err := m.copyData(ctx); err != nil {
 		return api.AppDetail{}, err
 	}
-	if _, err := intake.Commit.Call(ctx, m.conn, intake.IntakeRequest{App: journal.App, Parts: m.parts()}); err != nil {
+	request := intake.IntakeRequest{App: journal.App, Parts: m.parts()}
+	if _, err := intake.Commit.Call(ctx, m.conn, request); err != nil {
 		return api.AppDetail{}, err
 	}
 	return m.start(c)
@@ -164,7 +176,8 @@ func (m *dockerMove) copyData(ctx context.Context) error {
 	var sources []transfer.Source
 	for _, p := range m.pieces {
 		if p.copies() {
-			sources = append(sources, transfer.Source{Path: p.Source, Name: p.fileName(), Upload: m.uploader(ctx, p)})
+			source := transfer.Source{Path: p.Source, Name: p.fileName(), Upload: m.uploader(ctx, p)}
+			sources = append(sources, source)
 		}
 	}
 	for _, w := range m.copiedPaths() {
@@ -185,7 +198,8 @@ func (m *dockerMove) copyData(ctx context.Context) error {
 	if errors.Is(err, transfer.ErrStillWritten) {
 		return api.Conflictf("a program outside the project's containers keeps changing its files").
 			WithHint("stop that program, and try again")
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	return m.recordDeliveries(ctx)
@@ -196,7 +210,8 @@ func (m *dockerMove) uploader(ctx context.Context, p *movingPiece) func(io.Reade
 	sent := byteCounter{steps: m.steps}
 	sent.progress = op.Progress{Text: "copying " + p.Name + " to " + p.node.Name, Total: p.contents.Bytes}
 	return func(archive io.Reader) error {
-		if m.stopped.IsZero() {
+		dockerServes := m.stopped.IsZero()
+		if dockerServes {
 			archive = io.TeeReader(archive, &sent)
 		}
 		if err := intake.Upload(ctx, m.conn, m.read.App.Name, p.part, p.staged, archive); err != nil {
@@ -231,16 +246,19 @@ func (m *dockerMove) pieceOf(w *compose.Writable) *movingPiece {
 
 func (m *dockerMove) copiedPaths() (paths []*compose.Writable) {
 	for i := range m.read.Writable {
-		if w := &m.read.Writable[i]; m.pieceOf(w) != nil {
+		w := &m.read.Writable[i]
+		if m.pieceOf(w) != nil {
 			paths = append(paths, w)
 		}
 	}
 	return paths
 }
 
+// list lists the files of a project path, and starts over if one of them vanishes meanwhile.
 func (m *dockerMove) list(w *compose.Writable) (err error) {
 	for range maxListings {
-		if err = w.ListCopied(time.Now()); !errors.Is(err, fs.ErrNotExist) {
+		err = w.ListCopied(time.Now())
+		if !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
 	}
@@ -250,8 +268,8 @@ func (m *dockerMove) list(w *compose.Writable) (err error) {
 // recordDeliveries makes the copy of each project path count as the delivery of the project's files.
 func (m *dockerMove) recordDeliveries(ctx context.Context) error {
 	for _, w := range m.copiedPaths() {
-		if m.list(w) != nil { // a later deploy cannot list it either, and then says why it delivers no edits
-			continue
+		if err := m.list(w); err != nil {
+			continue // a later deploy cannot list it either, and then says why it delivers no edits
 		}
 		p := m.pieceOf(w)
 		p.part.Delivery = w.Files.Digest()
@@ -259,7 +277,8 @@ func (m *dockerMove) recordDeliveries(ctx context.Context) error {
 		if err := transfer.WriteDelivered(&archive, w.Files); err != nil {
 			return err
 		}
-		if err := m.uploader(ctx, p)(&archive); err != nil {
+		upload := m.uploader(ctx, p)
+		if err := upload(&archive); err != nil {
 			return err
 		}
 		m.read.Deliver(*w, p.part.Delivery, false, "")
@@ -269,38 +288,51 @@ func (m *dockerMove) recordDeliveries(ctx context.Context) error {
 }
 
 // start deploys the app, and waits until it runs.
-func (m *dockerMove) start(c *ucli.Context) (settled api.AppDetail, _ error) {
+func (m *dockerMove) start(c *ucli.Context) (api.AppDetail, error) {
 	m.step("starting the app")
-	m.step("")
+	m.endStep()
 	if err := c.Context.Err(); err != nil {
-		return settled, err
+		return api.AppDetail{}, err
 	}
 	if err := m.handover.Deploying(); err != nil {
-		return settled, err
+		return api.AppDetail{}, err
 	}
 	// An interrupted request could create the app after the way back has found none.
-	d, err := m.deployProject(withContext(context.WithoutCancel(c.Context), c), m.conn, m.read)
+	uninterrupted := withContext(context.WithoutCancel(c.Context), c)
+	d, err := m.deployProject(uninterrupted, m.conn, m.read)
 	if err != nil {
-		return settled, err
+		return api.AppDetail{}, err
 	}
 	m.started = true
-	settled, err = m.awaitVerdict(c.Context, m.conn, d)
-	if err != nil && !errors.Is(err, errDetached) {
-		// The app may be running although its status has not arrived, and may have accepted writes.
-		now, unknown := m.conn.App(context.WithoutCancel(c.Context), d.App)
-		if unknown == nil && hasTakenOver(now.Value.AppStatus) {
-			return now.Value, nil
-		} else if unknown != nil && !kit.NotFound(unknown) && c.Context.Err() == nil {
-			return settled, fmt.Errorf("%w: %w", errVerdictUnknown, unknown)
-		}
-	}
-	if err != nil {
+
+	settled, err := m.awaitVerdict(c.Context, m.conn, d)
+	if errors.Is(err, errDetached) {
 		return settled, err
 	}
-	if err := SettledError(settled); err != nil && !hasTakenOver(settled.AppStatus) {
-		return settled, api.Classify(err).WithHint("fix the cause, and try again") // the app is about to be removed
+	if err != nil {
+		return m.recheckApp(c.Context, d.App, err)
+	}
+	failure := SettledError(settled)
+	if failure != nil && !hasTakenOver(settled.AppStatus) {
+		// The usual hint does not apply, because the app is about to be removed.
+		return settled, api.Classify(failure).WithHint("fix the cause, and try again")
 	}
 	return settled, nil
+}
+
+// recheckApp asks for the app once more, after the wait for its verdict has ended with an error. The app may be running
+// although its status has not arrived, and may have accepted writes. If it has not taken over, the error stands.
+func (m *dockerMove) recheckApp(ctx context.Context, app string, cause error) (api.AppDetail, error) {
+	now, err := m.conn.App(context.WithoutCancel(ctx), app)
+	if err == nil && hasTakenOver(now.Value.AppStatus) {
+		return now.Value, nil
+	}
+	unanswered := err != nil && !kit.NotFound(err)
+	interrupted := ctx.Err() != nil
+	if unanswered && !interrupted {
+		return api.AppDetail{}, fmt.Errorf("%w: %w", errVerdictUnknown, err)
+	}
+	return api.AppDetail{}, cause
 }
 
 // goBack lets Docker serve again after a failure, even if the user has interrupted the command. It returns the error
@@ -309,13 +341,18 @@ func (m *dockerMove) goBack(ctx context.Context, cause error) error {
 	if errors.Is(cause, errVerdictUnknown) {
 		return api.Unavailablef("%s", cause.Error()).WithHint("%s", unsettledHint())
 	}
-	journal := m.handover.Journal
-	if len(journal.Stopped) > 0 {
+	dockerWasStopped := len(m.handover.Journal.Stopped) > 0
+	if dockerWasStopped {
 		m.step("going back to Docker")
-		m.step("")
+		m.endStep()
 	}
-	cluster := movedTo{Commands: m.Commands, clusterRecord: m.record(), conn: m.conn, app: m.read.App.Name}
-	cluster.discardTimeout = shortDiscard
+	cluster := movedTo{
+		Commands:       m.Commands,
+		clusterRecord:  m.record(),
+		conn:           m.conn,
+		app:            m.read.App.Name,
+		discardTimeout: shortDiscard,
+	}
 	err := m.handover.GoBack(context.WithoutCancel(ctx), cluster)
 
 	if ctx.Err() != nil { // whichever request has noticed it
@@ -327,13 +364,13 @@ func (m *dockerMove) goBack(ctx context.Context, cause error) error {
 		e.Message += "\nGoing back to Docker has failed too: " + err.Error()
 		e.Hint = unsettledHint()
 		return &e
-	case len(journal.Stopped) > 0:
+	case dockerWasStopped:
 		m.Notef("Docker serves %s again.", display.Sanitize(m.project.Name))
 	default:
 		m.Notef("Docker's containers and data are unchanged.")
 	}
 	if m.started {
-		cluster.noteWrites()
+		cluster.printWhereWritesAre()
 	}
 	return &e
 }
@@ -349,39 +386,58 @@ func (m *dockerMove) finish(c *ucli.Context, settled api.AppDetail) error {
 	m.remarks.notes = nil // the plan has shown them
 	m.printRemarks(c.Context, m.conn)
 
-	name := display.Sanitize(m.project.Name)
-	back := []string{"piccolo down " + m.read.App.Name, "docker compose -p " + name + " up -d"}
 	m.Notef("")
 	if len(journal.Stopped) > 0 {
-		back[1] = "docker compose -p " + name + " start"
 		m.Notef("Docker's containers are stopped, and do not start at boot.")
 	}
-	if slices.ContainsFunc(journal.Stopped, func(s dockerhost.Stopped) bool { return s.Ran }) {
+	wasServing := slices.ContainsFunc(journal.Stopped, func(s dockerhost.Stopped) bool { return s.Ran })
+	if wasServing {
 		m.Notef("The project was down for %s.", downtime.Round(100*time.Millisecond))
 	}
-	inPlace := m.record().InPlace
-	if inPlace != "" {
+	if inPlace := m.record().InPlace; inPlace != "" {
 		m.Notef("The app uses %s in place. Do not delete that: Docker has no other copy.", inPlace)
 	}
-	m.Notef("To go back to Docker, with its copy of the data from before the move:")
-	for _, line := range append(back, journal.RestoreCommands()...) {
-		m.Notef("  %s", display.Sanitize(line))
+	m.printWayBack(journal)
+	m.printWhatMayBeDeleted()
+	return verdict
+}
+
+func (m *dockerMove) printWayBack(journal dockerhost.Journal) {
+	start := "start"
+	if len(journal.Stopped) == 0 { // Docker has no containers to start
+		start = "up -d"
 	}
+	commands := []string{
+		"piccolo down " + m.read.App.Name,
+		"docker compose -p " + m.project.Name + " " + start,
+	}
+	commands = append(commands, journal.RestoreCommands()...)
+
+	m.Notef("To go back to Docker, with its copy of the data from before the move:")
+	for _, command := range commands {
+		m.Notef("  %s", display.Sanitize(command))
+	}
+}
+
+func (m *dockerMove) printWhatMayBeDeleted() {
 	m.Notef("Once the app has a backup, you may delete Docker's copy:")
-	m.Notef("  docker compose -p %s down", name)
-	var copied []string // `down --volumes` would also delete those that only Docker has
+	m.Notef("  docker compose -p %s down", display.Sanitize(m.project.Name))
+
+	// The volumes are named, because `down --volumes` would also delete those that only Docker has.
+	var volumes []string
 	for _, p := range m.pieces {
 		if p.copies() && p.Volume != "" {
-			copied = append(copied, display.Sanitize(p.Volume))
+			volumes = append(volumes, display.Sanitize(p.Volume))
 		}
 	}
-	if len(copied) > 0 {
-		m.Notef("  docker volume rm %s", strings.Join(copied, " "))
+	if len(volumes) > 0 {
+		m.Notef("  docker volume rm %s", strings.Join(volumes, " "))
 	}
-	if names := m.names(func(p *movingPiece) bool { return p.copies() && p.Path != "" }); names != "" {
-		m.Notef("The app no longer uses this machine's %s.", names)
+
+	paths := m.names(func(p *movingPiece) bool { return p.copies() && p.Path != "" })
+	if paths != "" {
+		m.Notef("The app no longer uses this machine's %s.", paths)
 	}
-	return verdict
 }
 
 // names lists the pieces that match.

@@ -114,14 +114,28 @@ func (c movedTo) Remove(ctx context.Context) error {
 		}
 	}
 
-	err = c.conn.RemoveApp(ctx, c.app)
-	if err != nil && kit.NotFound(err) && wake.Sleep(ctx, lateDeploy) {
-		err = c.conn.RemoveApp(ctx, c.app)
-	}
+	err = c.removeEvenIfLate(ctx)
 	if err != nil && !kit.NotFound(err) {
 		return err
 	}
 	return c.awaitRemoval(ctx, c.conn, c.app)
+}
+
+// removeEvenIfLate removes the app, and tries once more after lateDeploy if it is missing.
+//
+// The command may have died while a master was storing its deploy. The app would then appear just after Docker has
+// started again, and both would serve. There is no event to wait for instead: the answer went to the dead process, and
+// a deploy that was never stored leaves no record.
+func (c movedTo) removeEvenIfLate(ctx context.Context) error {
+	err := c.conn.RemoveApp(ctx, c.app)
+	isMissing := err != nil && kit.NotFound(err)
+	if !isMissing {
+		return err
+	}
+	if !wake.Sleep(ctx, lateDeploy) {
+		return ctx.Err()
+	}
+	return c.conn.RemoveApp(ctx, c.app)
 }
 
 func (c movedTo) Discard(ctx context.Context) {
@@ -136,8 +150,8 @@ func (c movedTo) Discard(ctx context.Context) {
 	}
 }
 
-// noteWrites says where the writes of an app are that was removed after its deploy.
-func (c movedTo) noteWrites() {
+// printWhereWritesAre says where to find what an app has written before it was removed.
+func (c movedTo) printWhereWritesAre() {
 	c.Notef("The app is removed. Anything that it has written is in its volumes; see `piccolo volume ls`.")
 	if c.InPlace != "" {
 		c.Notef("It has used %s in place, and may have changed files there.", c.InPlace)
@@ -162,7 +176,7 @@ func (a *Commands) openHandover(ctx context.Context) (*dockerhost.Handover, erro
 	if err != nil {
 		return nil, err
 	}
-	if err := a.settle(ctx, h, shortDiscard); err != nil {
+	if err := a.endInterruptedMove(ctx, h, shortDiscard); err != nil {
 		h.Close()
 		return nil, kit.Classify(err).WithHint("an earlier move has not ended; to give it up, "+
 			"start its project in either Docker or the cluster, and delete %s", filepath.Join(dockerhost.StateDir, "*"))
@@ -170,8 +184,8 @@ func (a *Commands) openHandover(ctx context.Context) (*dockerhost.Handover, erro
 	return h, nil
 }
 
-// settle ends the move in the journal, if there is one.
-func (a *Commands) settle(ctx context.Context, h *dockerhost.Handover, discardTimeout time.Duration) error {
+// endInterruptedMove completes or undoes the move in the journal, if there is one.
+func (a *Commands) endInterruptedMove(ctx context.Context, h *dockerhost.Handover, discardTimeout time.Duration) error {
 	app := h.Journal.App
 	if app == "" {
 		return h.Finish(ctx)
@@ -188,15 +202,19 @@ func (a *Commands) settle(ctx context.Context, h *dockerhost.Handover, discardTi
 	cluster := movedTo{Commands: a, clusterRecord: record, conn: conn, app: app, discardTimeout: discardTimeout}
 	wasDeployed := h.Journal.Deployed
 	moved, err := h.Settle(ctx, cluster)
-	if err == nil && moved {
-		a.Notef("The interrupted move of %s is complete: the app has taken over, and Docker's containers stay stopped.", app)
-	} else if err == nil {
-		a.Notef("The interrupted move of %s is undone: Docker's containers run as before.", app)
-		if wasDeployed {
-			cluster.noteWrites()
-		}
+	if err != nil {
+		return err
 	}
-	return err
+	if moved {
+		a.Notef("The interrupted move of %s is complete: the app has taken over, "+
+			"and Docker's containers stay stopped.", app)
+		return nil
+	}
+	a.Notef("The interrupted move of %s is undone: Docker's containers run as before.", app)
+	if wasDeployed {
+		cluster.printWhereWritesAre()
+	}
+	return nil
 }
 
 // SettleCommand returns the command of the guard.
@@ -217,7 +235,7 @@ func (a *Commands) guard(ctx context.Context) error {
 	for {
 		h, err := dockerhost.Open(ctx, dockerhost.StateDir, dockerhost.SystemGuard(), func() {})
 		if err == nil {
-			err = a.settle(ctx, h, longDiscard)
+			err = a.endInterruptedMove(ctx, h, longDiscard)
 			h.Close()
 		}
 		if err == nil || ctx.Err() != nil {

@@ -71,7 +71,9 @@ func (p *Project) Pieces() ([]Piece, error) {
 				found[piece.Key] = &piece
 			}
 			found[piece.Key].addUser(s, m)
-			needed[piece.Key] = needed[piece.Key] || !slices.Contains(s.Disposable, m.Target)
+			if !slices.Contains(s.Disposable, m.Target) {
+				needed[piece.Key] = true
+			}
 		}
 	}
 	pieces := p.anonymousPieces()
@@ -89,7 +91,9 @@ func (piece *Piece) addUser(s workload.Service, m workload.Mount) {
 	if !slices.Contains(piece.Services, s.Name) {
 		piece.Services = append(piece.Services, s.Name)
 	}
-	piece.Written = piece.Written || !m.ReadOnly
+	if !m.ReadOnly {
+		piece.Written = true
+	}
 	if s.Mode == workload.ModeGlobal {
 		piece.Omitted = "each node has its own for a global service"
 	}
@@ -99,7 +103,7 @@ func (piece *Piece) addUser(s workload.Service, m workload.Mount) {
 func (p *Project) declared(m workload.Mount) (Piece, bool) {
 	app := p.read.App
 	piece := Piece{Key: m.DataKey(app.Name, app.Volumes), Target: m.Target}
-	if piece.Key == "" || !(workload.Mount{Type: m.Type, Source: m.Source}).HoldsData() {
+	if piece.Key == "" || !canHoldData(m.Type, m.Source) {
 		return piece, false
 	}
 	if m.Type == workload.MountBind {
@@ -107,7 +111,9 @@ func (p *Project) declared(m workload.Mount) (Piece, bool) {
 		piece.Name = m.Source
 		piece.Path = m.Source
 		piece.Source = p.read.Local(m.Source)
-		if rel, err := filepath.Rel(p.read.Dir, piece.Source); err == nil && piece.Source != m.Source {
+		comesWithProject := piece.Source != m.Source
+		rel, err := filepath.Rel(p.read.Dir, piece.Source)
+		if comesWithProject && err == nil {
 			piece.Kind = ProjectPath
 			piece.Name = strings.TrimSuffix("./"+rel, "/.")
 		}
@@ -138,6 +144,12 @@ func (p *Project) declared(m workload.Mount) (Piece, bool) {
 	return piece, !definedElsewhere
 }
 
+// canHoldData reports whether a mount of this source would hold data if it were writable.
+func canHoldData(kind workload.MountType, source string) bool {
+	writable := workload.Mount{Type: kind, Source: source}
+	return writable.HoldsData()
+}
+
 // anonymousPieces returns the anonymous volumes of the containers, including those that their images declare.
 func (p *Project) anonymousPieces() (pieces []Piece) {
 	for _, c := range p.Containers {
@@ -146,7 +158,8 @@ func (p *Project) anonymousPieces() (pieces []Piece) {
 			target := path.Clean(m.Destination)
 			name := s.Name + ":" + target
 			listed := slices.ContainsFunc(pieces, func(o Piece) bool { return o.Name == name })
-			if _, replaced := s.Spec.MountAt(target); !m.anonymous() || listed || replaced {
+			_, replaced := s.Spec.MountAt(target)
+			if !m.anonymous() || listed || replaced {
 				continue
 			}
 			piece := Piece{
@@ -171,28 +184,23 @@ func (p *Project) anonymousPieces() (pieces []Piece) {
 }
 
 // withFiles omits the missing paths, and drops sockets and devices. It fails for a volume that it cannot read.
-func (p *Project) withFiles(pieces []Piece) (out []Piece, _ error) {
+func (p *Project) withFiles(pieces []Piece) ([]Piece, error) {
+	var out []Piece
 	for _, piece := range pieces {
-		for _, v := range p.Volumes {
-			isMounted := v.Driver != "local" || v.Options["device"] != ""
-			if v.Mountpoint == piece.Source && piece.Path == "" && piece.Omitted == "" && isMounted {
-				return nil, api.Conflictf("Docker's volume %s has a driver or a device, so it cannot be copied", v.Name).
-					WithHint("declare it with its driver_opts in the Compose file, or mount its files by their path")
-			}
+		if err := p.checkPlainVolume(piece); err != nil {
+			return nil, err
 		}
 		info, err := os.Stat(piece.Source)
 		isMissing := errors.Is(err, fs.ErrNotExist) && piece.Volume == ""
-		// Without a container to compare with, `~` or a variable may have another value than Docker Compose had.
-		service := piece.Services[0]
-		hasContainer := slices.ContainsFunc(p.Containers, func(c Container) bool { return c.Service() == service })
-		if isMissing && piece.Kind == HostPath && piece.Written && piece.Omitted == "" && !hasContainer {
-			return nil, api.Conflictf("%s does not exist, so %s would start without its files", piece.Name, service).
-				WithHint("`sudo -E` keeps your variables and home directory; if the path is new, create it")
-		} else if isMissing {
+		if isMissing {
+			if err := p.checkMayBeMissing(piece); err != nil {
+				return nil, err
+			}
 			piece.Omitted = missing
 			out = append(out, piece)
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, api.Conflictf("cannot read %s %s: %w", piece.Kind, piece.Name, err)
 		}
 		piece.Source = resolved(piece.Source)
@@ -202,6 +210,35 @@ func (p *Project) withFiles(pieces []Piece) (out []Piece, _ error) {
 		}
 	}
 	return out, nil
+}
+
+// checkPlainVolume returns an error if a volume is to be copied, but has its files only while Docker has mounted it.
+func (p *Project) checkPlainVolume(piece Piece) error {
+	isCopiedVolume := piece.Path == "" && piece.Omitted == ""
+	if !isCopiedVolume {
+		return nil
+	}
+	for _, v := range p.Volumes {
+		isMounted := v.Driver != "local" || v.Options["device"] != ""
+		if v.Mountpoint == piece.Source && isMounted {
+			return api.Conflictf("Docker's volume %s has a driver or a device, so it cannot be copied", v.Name).
+				WithHint("declare it with its driver_opts in the Compose file, or mount its files by their path")
+		}
+	}
+	return nil
+}
+
+// checkMayBeMissing returns an error if the files of a missing path may be elsewhere. Without a container to compare
+// with, `~` or a variable may have another value than Docker Compose had.
+func (p *Project) checkMayBeMissing(piece Piece) error {
+	service := piece.Services[0]
+	hasContainer := slices.ContainsFunc(p.Containers, func(c Container) bool { return c.Service() == service })
+	isNeededHostPath := piece.Kind == HostPath && piece.Written && piece.Omitted == ""
+	if isNeededHostPath && !hasContainer {
+		return api.Conflictf("%s does not exist, so %s would start without its files", piece.Name, service).
+			WithHint("`sudo -E` keeps your variables and home directory; if the path is new, create it")
+	}
+	return nil
 }
 
 // checkMounts returns an error if a container writes to other files than the Compose file gives its service. The app
@@ -232,7 +269,7 @@ func (p *Project) matches(s *workload.Service, m Mount, target string) bool {
 	case m.Type == "volume":
 		v, exists := p.Volumes[declared.Source]
 		return declared.Type == workload.MountVolume && exists && v.Name == m.Name
-	case m.Type != "bind", !(workload.Mount{Type: workload.MountBind, Source: m.Source}).HoldsData():
+	case m.Type != "bind" || !canHoldData(workload.MountBind, m.Source):
 		return true
 	case !isDeclared: // a secret, a config or a read-only project path comes with the deploy
 		return !m.RW
@@ -254,11 +291,14 @@ func (p *Project) Data() (names []string) {
 		}
 	}
 	for _, c := range p.Containers {
+		s := p.read.App.Service(c.Service())
 		for _, m := range c.Mounts {
-			written := workload.Mount{Type: workload.MountType(m.Type), Source: m.Source, ReadOnly: !m.RW}
-			declared, _ := p.read.App.Service(c.Service()).Spec.MountAt(path.Clean(m.Destination))
-			comesAlong := workload.PathWithin(declared.Source, workload.AppsDir) && !c.Runs()
-			if m.Type == "bind" && written.HoldsData() && !comesAlong && !slices.Contains(names, m.Source) {
+			isWrittenPath := m.Type == "bind" && m.RW && canHoldData(workload.MountBind, m.Source)
+			declared, _ := s.Spec.MountAt(path.Clean(m.Destination))
+			isProjectPath := workload.PathWithin(declared.Source, workload.AppsDir)
+			comesAlong := isProjectPath && !c.Runs()
+			listed := slices.Contains(names, m.Source)
+			if isWrittenPath && !comesAlong && !listed {
 				names = append(names, m.Source)
 			}
 		}
@@ -294,23 +334,36 @@ func (p *Project) OtherWriter(piece Piece) string {
 // omitted pieces.
 func Groups(pieces []Piece) (groups [][]string) {
 	for _, piece := range pieces {
-		var merged []string
-		for _, o := range pieces {
-			related := o.Name == piece.Name && o.Kind == piece.Kind || workload.PathWithin(o.Path, piece.Path)
-			if related && piece.Omitted == "" && o.Omitted == "" {
-				merged = append(merged, o.Services...)
-			}
-		}
-		groups = slices.DeleteFunc(groups, func(group []string) bool {
-			overlaps := slices.ContainsFunc(group, func(s string) bool { return slices.Contains(merged, s) })
-			if overlaps {
-				merged = append(merged, group...)
-			}
-			return overlaps
-		})
-		if len(merged) > 0 {
-			groups = append(groups, slices.Compact(slices.Sorted(slices.Values(merged))))
+		if piece.Omitted == "" {
+			groups = addGroup(groups, piece.usersAmong(pieces))
 		}
 	}
 	return groups
+}
+
+// usersAmong returns the services that mount the piece, or one of the given pieces inside it.
+func (piece *Piece) usersAmong(pieces []Piece) (services []string) {
+	for _, other := range pieces {
+		isSame := other.Name == piece.Name && other.Kind == piece.Kind
+		isInside := workload.PathWithin(other.Path, piece.Path)
+		if other.Omitted == "" && (isSame || isInside) {
+			services = append(services, other.Services...)
+		}
+	}
+	return services
+}
+
+// addGroup adds a group of services, and merges it with every group that has one of them.
+func addGroup(groups [][]string, services []string) [][]string {
+	var separate [][]string
+	for _, group := range groups {
+		overlaps := slices.ContainsFunc(group, func(s string) bool { return slices.Contains(services, s) })
+		if overlaps {
+			services = append(services, group...)
+		} else {
+			separate = append(separate, group)
+		}
+	}
+	slices.Sort(services)
+	return append(separate, slices.Compact(services))
 }

@@ -63,7 +63,8 @@ type Mount struct {
 
 // anonymous reports whether Docker has chosen the name of the volume.
 func (m Mount) anonymous() bool {
-	return m.Type == "volume" && len(m.Name) == 64 && strings.Trim(m.Name, "0123456789abcdef") == ""
+	isRandomID := len(m.Name) == 64 && strings.Trim(m.Name, "0123456789abcdef") == ""
+	return m.Type == "volume" && isRandomID
 }
 
 // Volume is one of Docker's volumes.
@@ -87,7 +88,7 @@ type Project struct {
 }
 
 // Exists reports whether Docker has any container or volume of the project.
-func (p *Project) Exists() bool { return len(p.Containers)+len(p.Volumes) > 0 }
+func (p *Project) Exists() bool { return len(p.Containers) > 0 || len(p.Volumes) > 0 }
 
 // Runs reports whether any of the project's containers runs.
 func (p *Project) Runs() bool { return slices.ContainsFunc(p.Containers, Container.Runs) }
@@ -101,13 +102,19 @@ func Find(ctx context.Context, engines []Engine, read compose.Result) (*Project,
 		}
 		p, err := e.project(ctx, read)
 		isOff := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)
-		switch {
-		case isOff && e.Host == defaultHost && hasVolumesIn(defaultRoot, read):
-			return nil, api.Unavailablef("Docker may have volumes of this project, but is not running: %w", err).
-				WithHint("run `sudo systemctl start docker`")
-		case isOff:
-		case err != nil || p.Exists():
-			return p, err
+		if isOff {
+			mayHaveVolumes := e.Host == defaultHost && hasVolumesIn(defaultRoot, read)
+			if mayHaveVolumes {
+				return nil, api.Unavailablef("Docker may have volumes of this project, but is not running: %w", err).
+					WithHint("run `sudo systemctl start docker`")
+			}
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		if p.Exists() {
+			return p, nil
 		}
 	}
 	return &Project{Name: read.ComposeName, read: read}, nil
@@ -116,7 +123,8 @@ func Find(ctx context.Context, engines []Engine, read compose.Result) (*Project,
 // hasVolumesIn reports whether the data directory of a stopped engine may have one of an app's named volumes.
 func hasVolumesIn(root string, read compose.Result) bool {
 	for key, v := range read.App.Volumes {
-		_, err := os.Stat(filepath.Join(root, "volumes", volumeName(read.ComposeName, key, v)))
+		name := volumeName(read.ComposeName, key, v)
+		_, err := os.Stat(filepath.Join(root, "volumes", name))
 		if err == nil || errors.Is(err, fs.ErrPermission) {
 			return true
 		}
@@ -177,9 +185,14 @@ func (e Engine) project(ctx context.Context, read compose.Result) (*Project, err
 	for key, name := range names {
 		var v Volume
 		err := e.get(ctx, "/volumes/"+name, nil, &v)
-		if err != nil && !errors.Is(err, ErrNotFound) {
+		if errors.Is(err, ErrNotFound) {
+			continue
+		}
+		if err != nil {
 			return nil, err
-		} else if err == nil && v.Labels[workload.LabelCluster] == "" {
+		}
+		isPiccolos := v.Labels[workload.LabelCluster] != ""
+		if !isPiccolos {
 			p.Volumes[key] = v
 		}
 	}
@@ -189,7 +202,8 @@ func (e Engine) project(ctx context.Context, read compose.Result) (*Project, err
 // has reports whether a container belongs to one of the app's services.
 func (p *Project) has(c Container) bool {
 	oneOff := strings.EqualFold(c.Labels[labelOneOff], "true")
-	return c.Labels[labelProject] == p.Name && !oneOff && p.read.App.Service(c.Service()) != nil
+	isService := p.read.App.Service(c.Service()) != nil
+	return c.Labels[labelProject] == p.Name && isService && !oneOff
 }
 
 // projectName returns the project's name in Docker. That is not the usual one if it was started in its directory with
@@ -201,7 +215,10 @@ func projectName(all []Container, read compose.Result) string {
 			return read.ComposeName
 		}
 		startedHere := c.Labels[labelDirectory] != "" && samePath(c.Labels[labelDirectory], read.Dir)
-		if startedHere && !read.OwnName && read.App.Service(c.Service()) != nil && (found == "" || c.Runs()) {
+		isService := read.App.Service(c.Service()) != nil
+		isCandidate := startedHere && isService && !read.OwnName
+		isBetter := found == "" || c.Runs()
+		if isCandidate && isBetter {
 			found = c.Labels[labelProject]
 		}
 	}
@@ -228,7 +245,9 @@ func (p *Project) Root(ctx context.Context) (string, error) {
 		return "", err
 	}
 	const hint = "deploy with --from-docker=false, and copy each volume with `piccolo volume import`"
-	if slices.Contains(info.SecurityOptions, "name=rootless") || slices.Contains(info.SecurityOptions, "name=userns") {
+	isRootless := slices.Contains(info.SecurityOptions, "name=rootless")
+	remapsUsers := slices.Contains(info.SecurityOptions, "name=userns")
+	if isRootless || remapsUsers {
 		return "", api.Conflictf("this Docker engine maps user IDs, so its files would get the wrong owners").
 			WithHint(hint)
 	}
@@ -245,7 +264,8 @@ func (p *Project) CheckUnchanged(ctx context.Context) error {
 		return err
 	}
 	now = slices.DeleteFunc(now, func(c Container) bool { return !p.has(c) })
-	if !slices.EqualFunc(now, p.Containers, func(a, b Container) bool { return a.ID == b.ID }) {
+	sameID := func(a, b Container) bool { return a.ID == b.ID }
+	if !slices.EqualFunc(now, p.Containers, sameID) {
 		return api.Conflictf("Docker's containers of %s were replaced during the copy", p.Name).WithHint("try again")
 	}
 	p.Containers = now
@@ -271,8 +291,10 @@ func (p *Project) ImageOf(ctx context.Context, service, name string, built bool)
 			candidates = append(candidates, c.ImageID)
 		}
 	}
-	for _, candidate := range append(candidates, name) {
-		if image, err := p.Engine.Image(ctx, candidate); !errors.Is(err, ErrNotFound) {
+	candidates = append(candidates, name)
+	for _, candidate := range candidates {
+		image, err := p.Engine.Image(ctx, candidate)
+		if !errors.Is(err, ErrNotFound) {
 			return image, err
 		}
 	}

@@ -244,7 +244,7 @@ func (s *service) discardPart(ctx context.Context, app string, p IntakePart) err
 		}
 	}
 
-	// The first upload has created the volume. A container could not tell it from one that has lost its files.
+	// The first upload has created the volume. A container could not distinguish it from one that has lost its files.
 	holds, err := s.holds(ctx, app, p)
 	if err != nil || holds != Nothing || p.Volume == "" {
 		return err
