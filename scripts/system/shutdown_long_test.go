@@ -39,6 +39,7 @@ services:
   web:
     image: localhost/real:1
     depends_on: [db]
+    restart: on-failure
     deploy: {mode: global}
     command: [sh, -c, "trap 'sleep 2; date +stopped=%s%N; exit 0' TERM; while :; do sleep 0.5; done"]
   worker: {image: localhost/real:1, init: true, command: [sleep, inf], deploy: {replicas: 3}}

@@ -62,6 +62,39 @@ func TestCompletedStaysSo(t *testing.T) {
 	})
 }
 
+// TestStoppedServerResumesAfterBoot: a server that exits with 0 because Piccolo stops it has not completed. After a
+// shutdown of the cluster, the next daemon sees only its exit, and a plan in which it runs.
+func TestStoppedServerResumesAfterBoot(t *testing.T) {
+	for _, restart := range []workload.RestartPolicy{workload.RestartNo, workload.RestartOnFailure} {
+		t.Run(string(restart), func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.engine.lives["seed"] = life{runs: time.Second}
+				seed := instance("seed", policy(restart, 0))
+				web := instance("web", policy(restart, 0))
+				r.applyPlan(seed, web)
+				r.after(5 * time.Second)
+
+				stoppedSeed, stoppedWeb := seed, web
+				stoppedSeed.Stopped = true
+				stoppedWeb.Stopped = true
+				r.applyPlan(stoppedSeed, stoppedWeb)
+				r.after(5 * time.Second)
+				r.powerCut(podman.StateExited)
+				r.applyPlan(seed, web)
+				r.after(5 * time.Second)
+
+				r.want("web", workload.StateRunning, "")
+				if n := r.count("start " + seed.ID); n != 1 {
+					r.t.Errorf("the completed job has started %d times, want 1", n)
+				}
+				if ids := r.Unfinished(); len(ids) > 0 {
+					r.t.Errorf("unfinished containers = %v, want none", ids)
+				}
+			})
+		})
+	}
+}
+
 // TestCompletedInstanceCanRunAgain: a completed instance runs again at the user's request, or if it left the plan and
 // returned.
 func TestCompletedInstanceCanRunAgain(t *testing.T) {

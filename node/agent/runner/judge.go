@@ -308,8 +308,9 @@ func (w *Runner) keepCompleted(u *unit) {
 	}
 }
 
-// Unfinished returns the IDs of containers with restart policy "no" that Piccolo has stopped or is stopping, and that
-// must resume later. Pass them to the next Runner as Options.Unfinished, or it will treat them as finished.
+// Unfinished returns the IDs of containers that Piccolo has stopped or is stopping, and that must resume later although
+// their restart policy would not restart them. Pass them to the next Runner as Options.Unfinished, or it will treat
+// them as finished.
 func (w *Runner) Unfinished() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -324,10 +325,7 @@ func (w *Runner) updateUnfinished() {
 	}
 	ids := slices.Clone(w.unseen)
 	for _, u := range w.order {
-		if u.want == nil || u.ctr == nil || u.want.Gate != "" || u.want.Spec.Restart.Policy != workload.RestartNo {
-			continue
-		}
-		if u.ending == endingRest || !u.runs() && !u.ctr.StartedAt.IsZero() && !u.finished() {
+		if u.onlySeemsFinished() {
 			ids = append(ids, u.ctr.ID)
 		}
 	}
@@ -335,6 +333,25 @@ func (w *Runner) updateUnfinished() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.unfinished = ids
+}
+
+// onlySeemsFinished reports whether the unit's container must run again, although another daemon would conclude from
+// its exit and its restart policy that it has finished.
+func (u *unit) onlySeemsFinished() bool {
+	if u.want == nil || u.ctr == nil || u.want.Gate != "" {
+		return false
+	}
+	isBeingStopped := u.ending == endingRest
+	hasExited := !u.runs() && !u.ctr.StartedAt.IsZero()
+	switch u.want.Spec.Restart.Policy {
+	case workload.RestartNo:
+		return isBeingStopped || hasExited && !u.finished()
+	case workload.RestartOnFailure:
+		// A server exits with 0 when it is stopped. Other codes need no record, so a crash loop writes nothing.
+		isDueAgain := u.judged.Equal(u.ctr.StartedAt) && u.verdict == verdictRetry
+		return isBeingStopped || hasExited && isDueAgain && u.ctr.ExitCode == 0
+	}
+	return false
 }
 
 // resumeUnfinished lets the unit start again if its container is in Options.Unfinished.
