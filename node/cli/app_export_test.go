@@ -13,11 +13,16 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/appexport"
+	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -123,6 +128,45 @@ func (c checkout) wantUnpacked(failure string) {
 	c.t.Helper()
 	if got := c.unpack(); (got == "") != (failure == "") || !strings.Contains(got, failure) {
 		c.t.Errorf("the script failed with %q, want %q", got, failure)
+	}
+}
+
+// TestExportWaitsForAStoppingApp: a broker saves its messages as it exits, which is after `app stop` has returned.
+func TestExportWaitsForAStoppingApp(t *testing.T) {
+	c := startProjectCluster(t)
+	var hasExited atomic.Bool
+	report := func(plan workload.Plan, r *workload.Report) {
+		for _, i := range plan.Instances {
+			s := workload.InstanceStatus{ID: i.ID, App: i.App, Service: i.Service, State: workload.StateRunning}
+			if i.Stopped && hasExited.Load() {
+				s.State = workload.StateStopped
+				s.Halted = true
+			}
+			r.Instances = append(r.Instances, s)
+		}
+	}
+	c.Main.Report(report)
+	c.RunNode(func(*feature.Node) {})
+	laptop := c.checkout("broker")
+	laptop.save("compose.yaml", "services: {mqtt: {image: '"+pinnedImage+"'}}")
+	laptop.deploy("revision 1")
+	runtest.Until(t, "the broker runs", func() bool {
+		instances := c.Master.Apps().Placed("broker")
+		return len(instances) == 1 && instances[0].State.Runs()
+	})
+	laptop.expect("app stop broker", 0, "is stopping", "")
+
+	exitOnceAwaited := op.WithProgress(t.Context(), func(op.Progress) {
+		hasExited.Store(true)
+		c.Main.Report(report)
+	})
+	admin := auth.Holder("admin", auth.Rights{Role: auth.RoleAdmin})
+	contents, err := appexport.Describe.Run(exitOnceAwaited, c.Service.Router, admin, "broker")
+	c.Must(err)
+	instances := c.Master.Apps().Placed("broker")
+	if !contents.Stopped || !instances[0].Halted {
+		t.Errorf("the export began with stopped = %t and the instance %s, want both stopped",
+			contents.Stopped, instances[0].State)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"io"
 	"slices"
+	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
@@ -13,9 +14,17 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/images/archive"
 	"piccolo.io/piccolo/node/feature/images/distribution"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/topology"
+)
+
+const (
+	// exitTimeout limits the wait for a stopping app, which is then exported like a running one.
+	exitTimeout = 5 * time.Minute
+	// exitPoll is the interval at which that wait reads the master's view of the instances.
+	exitPoll = 250 * time.Millisecond
 )
 
 // ExportContents describes what an export of an app needs.
@@ -95,7 +104,7 @@ func (s server) describe(ctx context.Context, _ auth.Principal, name string) (Ex
 	out := ExportContents{App: app, Configs: map[string][]byte{}, Containers: map[string]ExportedContainer{}}
 	out.OwnImages = s.ownImages(app)
 	record, rollout, _ := s.Rollout(name)
-	out.Stopped = record.Stopped
+	out.Stopped = record.Stopped && s.awaitExits(ctx, name)
 	out.StoppedServices = record.StoppedServices
 	out.Unsettled = rollout.Good != 0 && rollout.Good != app.Revision
 	for _, service := range app.Services {
@@ -111,6 +120,24 @@ func (s server) describe(ctx context.Context, _ auth.Principal, name string) (Ex
 		}
 	}
 	return out, nil
+}
+
+// awaitExits waits for the containers of a stopped app, and reports whether they have exited in time. `app stop`
+// returns before they have, and a service may save its state only as it exits.
+func (s server) awaitExits(ctx context.Context, app string) bool {
+	ctx, cancel := context.WithTimeout(ctx, exitTimeout)
+	defer cancel()
+	mayWrite := func(i workload.InstanceStatus) bool {
+		hasExited := i.Halted || i.Completed
+		return !hasExited && i.State != workload.StateLost // the export names the data of a lost node as missing
+	}
+	for slices.ContainsFunc(s.Status().Placed(app), mayWrite) {
+		op.Report(ctx, op.Progress{Text: "waiting for the services to stop"})
+		if !wake.Sleep(ctx, exitPoll) {
+			return false
+		}
+	}
+	return true
 }
 
 // ownImages returns the images that were pushed, and those whose names no registry has resolved.
