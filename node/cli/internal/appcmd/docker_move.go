@@ -392,7 +392,8 @@ func (m *dockerMove) finish(c *ucli.Context, settled api.AppDetail) error {
 	}
 	wasServing := slices.ContainsFunc(journal.Stopped, func(s dockerhost.Stopped) bool { return s.Ran })
 	if wasServing {
-		m.Notef("The project was down for %s.", downtime.Round(100*time.Millisecond))
+		// The app already serves while its rollout is still being watched.
+		m.Notef("The project was down for at most %s.", downtime.Round(100*time.Millisecond))
 	}
 	if inPlace := m.record().InPlace; inPlace != "" {
 		m.Notef("The app uses %s in place. Do not delete that: Docker has no other copy.", inPlace)

@@ -276,6 +276,9 @@ func (m *dockerMove) planPiece(p *movingPiece, holds string) error {
 		p.plan = "not copied: " + p.node.Name + " has its own"
 	default:
 		p.plan = "copied to " + p.node.Name
+		if isHostPath {
+			p.plan = "copied to the same path on " + p.node.Name
+		}
 		if holds == intake.Leftover {
 			p.plan += ", whose present files become an old copy"
 		}
@@ -357,7 +360,7 @@ func (m *dockerMove) showPlan(c *ucli.Context) (err error) {
 	r.note("files that a container has written outside its volumes and mounts stay in Docker")
 	hasPorts := slices.ContainsFunc(rows, func(row planRow) bool { return row.Kind == "port" })
 	if hasPorts && m.self == "" {
-		r.note("this machine is no node, so clients must use a node's address after the move")
+		r.note("this machine is not a node, so clients must use a node's address after the move")
 	}
 	isMirrored := func(d workload.Data) bool { return d.Protection.Copies != nil }
 	if slices.ContainsFunc(m.read.App.Data(), isMirrored) {
@@ -369,5 +372,11 @@ func (m *dockerMove) showPlan(c *ucli.Context) (err error) {
 	m.Notef("")
 	m.printRemarks(c.Context, m.conn)
 	m.remarks = &remarks{}
+
+	m.Notef("")
+	if m.project.Runs() {
+		m.Notef("Docker serves until the data is copied. Then its containers stop, and the app starts.")
+	}
+	m.Notef("Nothing is deleted from Docker. If the move fails, its containers run as before.")
 	return err
 }
