@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -174,7 +175,41 @@ func (h dockerHost) boot() {
 	h.until("the board has booted", "docker info >/dev/null; piccolo app ls")
 }
 
-// TestFromDocker makes a Docker host the master of a cluster, and moves its projects while PostgreSQL is under load.
+// runNUTsCommand shuts the cluster down with the guide's line for upsmon.conf, and waits until all boards are off. Like
+// upsmon, it passes the line to a shell in a systemd service, which has no terminal and no home directory.
+func (h dockerHost) runNUTsCommand() {
+	t := h.l.t
+	t.Helper()
+	page, err := os.ReadFile("../../docs/nodes.md")
+	h.l.check(err)
+	line := regexp.MustCompile(`SHUTDOWNCMD "(.*)"`).FindSubmatch(page)
+	if line == nil {
+		t.Fatal("the guide has no SHUTDOWNCMD")
+	}
+	own, err := os.Readlink("/proc/self/ns/pid")
+	h.l.check(err)
+	inits := map[string]string{}
+	for _, b := range h.l.Boards() { // a power-off ends only the PID namespace in which it is requested
+		inits[b.Name] = fmt.Sprint("/proc/", b.InitPID())
+		theirs, err := os.Readlink(inits[b.Name] + "/ns/pid")
+		if err != nil || theirs == own {
+			t.Fatalf("%s is not separate from this machine: %v", b.Name, err)
+		}
+	}
+
+	h.Exec("systemd-run", "--quiet", "-p", "StandardOutput=file:/root/shutdown.log", "sh", "-c", string(line[1]))
+	h.l.Eventually(3*time.Minute, "all boards are off", func() error {
+		for name, init := range inits {
+			if _, err := os.Stat(init); err == nil {
+				return errors.New(name + " is on")
+			}
+		}
+		return nil
+	})
+}
+
+// TestFromDocker makes a Docker host the master of a cluster, and moves its projects while PostgreSQL is under load. It
+// then switches the cluster off and on.
 func TestFromDocker(t *testing.T) {
 	entrypoint, scriptErr := os.ReadFile("../../testdata/iot/db.sh")
 	image, imageErr := exec.Command("../lab/images", "real").Output()
@@ -217,7 +252,9 @@ func TestFromDocker(t *testing.T) {
 	step("nothing happens without consent", func(t *testing.T, host, other dockerHost) {
 		host.want(4, "cd farm; piccolo up -d --yes", "volume farm_db", "sudo piccolo up --from-docker")
 		host.want(2, "cd farm; piccolo up --from-docker", "use --yes")
-		host.want(0, "cd farm; piccolo up --from-docker --dry-run", "mqtt:/data", "pushed from Docker", "5432/tcp")
+		host.want(0, "cd farm; piccolo up --from-docker --dry-run", "mqtt:/data", "pushed from Docker", "5432/tcp",
+			"Then its containers stop")
+		host.want(0, "cd photos; piccolo up --from-docker --dry-run", "copied to the same path on board2")
 		o := host.do("cd /; setpriv --reuid 65534 env -u HOME piccolo up --from-docker")
 		host.l.contains(o.Err, "sudo piccolo up --from-docker")
 		host.wantDockerServes("farm", farm)
@@ -292,6 +329,28 @@ func TestFromDocker(t *testing.T) {
 		host.wantRows(inCluster)
 		if running := host.want(0, "docker ps --format '{{.Names}}'"); running != "load\n" {
 			t.Errorf("after the boot, Docker runs %q, want only the load", running)
+		}
+		host.want(0, "piccolo down notes") // its gate would be closed after the next boot
+	})
+	step("the cluster is switched off, and on with its master last", func(t *testing.T, host, other dockerHost) {
+		const placement = "piccolo ps | awk '/farm|photos/ {print $1, $2, $4}'"
+		placed := host.want(0, placement, "board2 photos-web-1", "running")
+		files := host.Exec("piccolo", "exec", "photos/web", "--", "sh", "-c", photoFiles)
+
+		host.runNUTsCommand()
+		other.Start()
+		other.until("the sub serves without a master", "curl -fsS -m 5 -o /dev/null http://127.0.0.1:8080/2026/1.jpg")
+		host.boot()
+		host.until("the cluster has returned", "piccolo node shutdown | grep 'The cluster has returned'")
+
+		host.want(0, "cat shutdown.log; ! grep Warning shutdown.log", "The masters are powering off")
+		host.wantRows(inCluster)
+		host.want(0, "piccolo exec farm/mqtt -- mosquitto_sub -t 'barn/#' -C 2 -W 5", "closed", "on")
+		if now := host.want(0, placement); now != placed {
+			t.Errorf("got the instances\n%swant\n%s", now, placed)
+		}
+		if host.Exec("piccolo", "exec", "photos/web", "--", "sh", "-c", photoFiles) != files {
+			t.Error("the files of photos have changed")
 		}
 	})
 	step("the way back works", func(t *testing.T, host, other dockerHost) {
