@@ -244,7 +244,8 @@ func runFiles(ctx context.Context, c op.Doer, f filesFlags) (out op.Output, err 
 	if state.Key, err = keyForState(ctx, c, state.of(f.Volume), f.Key); err != nil {
 		return out, err
 	}
-	r := FilesRequest{PastPath: PastPath{Volume: f.Volume, Path: pathArgument(f.Path), PastState: state}, Recursive: f.Recursive}
+	selected := PastPath{Volume: f.Volume, Path: pathArgument(f.Path), PastState: state}
+	r := FilesRequest{PastPath: selected, Recursive: f.Recursive}
 	list, err := ListFiles.Call(ctx, c, r)
 	if err != nil {
 		return out, err
