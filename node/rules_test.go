@@ -510,6 +510,8 @@ var readsWording = []string{
 	// Adapters for software whose errors have no codes.
 	"podman", "node/api/errors.go", "node/feature/install/provision/shell.go", "node/feature/logship/sinks.go",
 	"node/workload/compose/refused.go", "node/workload/compose/sources.go", "node/workload/rule/expression.go",
+	// A revision records why it was created only in words, in release 1.0 too.
+	"node/api/deploy/reasons.go",
 	// These only avoid repetition in what is displayed, and look for no particular words.
 	"node/alerting/message.go", "node/cli/internal/daemonlog/loglimit.go", "node/workload/compose/finding.go",
 }
