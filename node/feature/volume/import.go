@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/host/replay"
 )
 
 // ImportRequest carries an archive.
@@ -193,8 +194,8 @@ func runImport(ctx context.Context, c op.Doer, r struct {
 			WithHint("specify a file, or redirect standard input")
 	}
 
-	archive := newReplay(in)
-	defer archive.close()
+	archive := replay.New(in)
+	defer archive.Close()
 	done, err := sendArchive(ctx, c, r.ImportRequest, archive, total)
 	text := fmt.Sprintf("Imported %s on %s.", r.Volume, done.Node)
 	if done.Replaced != "" {
@@ -208,7 +209,7 @@ func runImport(ctx context.Context, c op.Doer, r struct {
 
 // sendArchive calls Import, and sends the archive again after an interruption. total is its size, or 0.
 func sendArchive(
-	ctx context.Context, c op.Doer, r ImportRequest, archive *replay, total int64,
+	ctx context.Context, c op.Doer, r ImportRequest, archive *replay.Input, total int64,
 ) (done Imported, err error) {
 	// The leader reports the same step for other clients, but does not know the total.
 	exceptBytes := op.WithProgress(ctx, func(p op.Progress) {
@@ -217,8 +218,8 @@ func sendArchive(
 		}
 	})
 	send := func() error {
-		from, err := archive.fromStart()
-		if errors.Is(err, errNotKept) {
+		from, err := archive.FromStart()
+		if errors.Is(err, replay.ErrNotKept) {
 			return settleImport(ctx, c, r.ID, &done)
 		}
 		r.From = io.TeeReader(from, op.Counting(ctx, importStep(r.Volume), total, io.Discard))
@@ -247,6 +248,6 @@ func settleImport(ctx context.Context, c op.Doer, id string, done *Imported) err
 	case o.State == operation.Failed:
 		return o.Err()
 	}
-	return api.Unavailablef("the import was interrupted and has changed nothing: %w", errNotKept).
+	return api.Unavailablef("the import was interrupted and has changed nothing: %w", replay.ErrNotKept).
 		WithHint("run the command again, or import from a file")
 }

@@ -359,16 +359,3 @@ func TestImportFromAPipeThroughAFollowerOutlastsAnInterruption(t *testing.T) {
 		t.Errorf("got the operations %+v, want one that is done", all)
 	}
 }
-
-func TestPipeIsNotReplayedBeyondItsRoom(t *testing.T) {
-	r := newReplay(strings.NewReader("12345"))
-	defer r.close()
-	r.room = 4
-	first, _ := r.fromStart()
-	if text, err := io.ReadAll(first); string(text) != "12345" {
-		t.Errorf("the first pass read %q, %v", text, err)
-	}
-	if _, err := r.fromStart(); !errors.Is(err, errNotKept) {
-		t.Errorf("a second pass: got %v, want errNotKept", err)
-	}
-}

@@ -1,4 +1,4 @@
-package volume
+package replay
 
 import (
 	"errors"
@@ -10,11 +10,12 @@ import (
 	"piccolo.io/piccolo/node/host/disk"
 )
 
-var errNotKept = errors.New("the temporary directory has no room for a copy of the input")
+// ErrNotKept means that a pipe cannot be read again.
+var ErrNotKept = errors.New("the temporary directory has no room for a copy of the input")
 
-// replay reads an input from its start as often as needed. It keeps what it has read from a pipe in a temporary file
+// Input reads an input from its start as often as needed. It keeps what it has read from a pipe in a temporary file
 // without a name, but gives that up rather than fill the disk.
-type replay struct {
+type Input struct {
 	// file is the input if that is a regular file, and start is its offset at the beginning.
 	file  *os.File
 	start int64
@@ -29,8 +30,9 @@ type replay struct {
 	discard func() error
 }
 
-func newReplay(in io.Reader) *replay {
-	r := &replay{pipe: in, discard: func() error { return nil }}
+// New returns an Input that begins at the current position of in. The caller must close it.
+func New(in io.Reader) *Input {
+	r := &Input{pipe: in, discard: func() error { return nil }}
 	if f, ok := in.(*os.File); ok {
 		info, statErr := f.Stat()
 		start, seekErr := f.Seek(0, io.SeekCurrent)
@@ -42,7 +44,7 @@ func newReplay(in io.Reader) *replay {
 	}
 	free, _, _ := disk.Space(os.TempDir()) // zero after an error
 	r.room = free / 4                      // the directory may be in memory, or on the disk that gets the volume
-	if f, err := os.CreateTemp("", "piccolo-import-"); err == nil {
+	if f, err := os.CreateTemp("", "piccolo-input-"); err == nil {
 		_ = os.Remove(f.Name()) // it was just created
 		r.copy = f
 		r.discard = f.Close
@@ -50,24 +52,25 @@ func newReplay(in io.Reader) *replay {
 	return r
 }
 
-func (r *replay) close() { _ = r.discard() }
+// Close deletes the copy of a pipe. It does not close the input.
+func (r *Input) Close() { _ = r.discard() }
 
-// fromStart returns a reader of the whole input, or errNotKept.
-func (r *replay) fromStart() (io.Reader, error) {
+// FromStart returns a reader of the whole input, or ErrNotKept.
+func (r *Input) FromStart() (io.Reader, error) {
 	if r.file != nil {
 		return io.NewSectionReader(r.file, r.start, math.MaxInt64-r.start), nil
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.read > 0 && r.copy == nil {
-		return nil, errNotKept
+		return nil, ErrNotKept
 	}
-	return &pipeReader{replay: r}, nil
+	return &pipeReader{Input: r}, nil
 }
 
 // pipeReader is one pass over a pipe.
 type pipeReader struct {
-	*replay
+	*Input
 	offset int64
 }
 
@@ -79,7 +82,7 @@ func (p *pipeReader) Read(b []byte) (n int, err error) {
 		n, err = p.pipe.Read(b)
 		p.keep(b[:n])
 	case p.copy == nil:
-		return 0, errNotKept
+		return 0, ErrNotKept
 	default:
 		n, err = p.copy.ReadAt(b[:min(int64(len(b)), p.read-p.offset)], p.offset)
 	}
@@ -88,13 +91,13 @@ func (p *pipeReader) Read(b []byte) (n int, err error) {
 }
 
 // keep adds the next bytes of the pipe to the copy. The caller must hold r.mu.
-func (r *replay) keep(b []byte) {
+func (r *Input) keep(b []byte) {
 	r.read += int64(len(b))
 	if r.copy == nil {
 		return
 	}
 	if _, err := r.copy.Write(b); err != nil || r.read > r.room {
-		r.close()
+		r.Close()
 		r.copy = nil
 	}
 }
