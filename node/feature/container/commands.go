@@ -109,79 +109,31 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 		return op.Output{}, api.Invalidf("- stands for a tar archive, which needs a pipe or a file").
 			WithHint("to print a file, append `| tar xO`")
 	case arg.First == "-":
-		_, err := Write.Call(ctx, c, WriteRequest{Target: destination, Path: to, Archive: t.In})
-		return op.Output{Quiet: true}, err
+		return op.Output{Quiet: true}, uploadArchive(ctx, c, t.In, WriteRequest{Target: destination, Path: to})
 	case arg.Second == "-":
-		_, err := Read.Call(ctx, c, ReadRequest{Target: source, Path: from, Archive: t.Out})
-		return op.Output{Quiet: true}, err
+		return op.Output{Quiet: true}, downloadArchive(ctx, c, ReadRequest{Target: source, Path: from}, t.Out)
 	}
 	local := tree{top: "/", open: os.OpenRoot, uid: -1, gid: -1}
 	step := "copying " + arg.First
 	copied := op.Output{Value: op.Outcome{Done: "copied"}, Text: "Copied " + arg.First + " to " + arg.Second}
 	if source.App != "" {
-		return copied, local.download(ctx, c, step, ReadRequest{Target: source, Path: from}, to)
+		return copied, local.downloadPath(ctx, c, step, ReadRequest{Target: source, Path: from}, to)
 	}
-	if _, err := os.Stat(from); err != nil {
+	info, err := os.Stat(from)
+	if err != nil {
 		return op.Output{}, explain("read", arg.First, err)
 	}
-	return copied, local.upload(ctx, c, step, from, WriteRequest{Target: destination, Path: to})
-}
-
-// upload copies the path from to a container. It starts over after an interruption, unless the first attempt may have
-// created the destination as a directory: the next one would put its copy inside.
-func (t tree) upload(ctx context.Context, c op.Doer, step, from string, request WriteRequest) error {
-	produce := func(_ context.Context, w io.Writer) error { return t.pack(w, from) }
-	consume := func(r io.Reader) error {
-		request.Archive = r
-		_, err := Write.Call(ctx, c, request)
-		return err
-	}
-	err := pipe(ctx, step, produce, consume)
-
-	info, _ := os.Stat(from) // pack reports errors
-	isFile := info != nil && info.Mode().IsRegular()
-	keepsPlace := isFile || nameOf(from) == "." || strings.HasSuffix(request.Path, "/")
-	if !keepsPlace {
-		return err
-	}
-	request.Again = true
-	return api.Resume(ctx, err, func() error { return pipe(ctx, step, produce, consume) })
-}
-
-// download copies from a container to the path to, and starts over after an interruption.
-func (t tree) download(ctx context.Context, c op.Doer, step string, request ReadRequest, to string) error {
-	name := nameOf(request.Path)
-	_, err := os.Stat(to)
-	if err != nil && !strings.HasSuffix(to, "/") {
-		name = "." // the first attempt may create this directory, and the next must not put its copy inside
-	}
-	produce := func(ctx context.Context, w io.Writer) error {
-		request.Archive = w
-		_, err := Read.Call(ctx, c, request)
-		return err
-	}
-	consume := func(r io.Reader) error {
-		if err := t.unpack(r, to, name); err != nil {
-			return err
-		}
-		return copyStream(io.Discard, r)
-	}
-	err = pipe(ctx, step, produce, consume)
-	request.Again = true
-	return api.Resume(ctx, err, func() error { return pipe(ctx, step, produce, consume) })
+	return copied, local.uploadPath(ctx, c, step, from, info, WriteRequest{Target: destination, Path: to})
 }
 
 // pipe passes an archive from produce to consume, and returns the error of the one that failed first.
-func pipe(
-	ctx context.Context, step string, produce func(context.Context, io.Writer) error, consume func(io.Reader) error,
-) error {
+func pipe(ctx context.Context, produce func(context.Context, io.Writer) error, consume func(io.Reader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r, w := io.Pipe()
-	counted := op.Counting(ctx, step, 0, w)
 	failed := make(chan error, 1)
 	go func() {
-		err := produce(ctx, counted)
+		err := produce(ctx, w)
 		failed <- err
 		_ = w.CloseWithError(err)
 	}()
