@@ -2,10 +2,12 @@ package daemon_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
 	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/feature/operation"
 	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
@@ -48,6 +50,50 @@ func TestRuleRunReturnsTheResultOfOneRunAcrossARestart(t *testing.T) {
 			}
 		case <-time.After(time.Minute):
 			t.Fatalf("%s: still waiting, want the result of the first run", scenario.app)
+		}
+	}
+}
+
+func TestCanceledRunStopsItsJob(t *testing.T) {
+	runtest.Slow(t)
+	c := nodetest.New(t, 2)
+	leader, sub := c.Master(), c.Node(1)
+	conn := laptop(t, c, []*nodetest.Node{leader})
+	sub.Podman.PutImage(podman.Image{Names: []string{"localhost/web:1"}})
+	ref := deployJob(t, leader, sub, "shop")
+	for _, scenario := range []struct {
+		id       string
+		restarts *nodetest.Node
+	}{
+		{id: "plain"},
+		{id: "after-the-leaders-restart", restarts: leader},
+		{id: "after-the-nodes-restart", restarts: sub},
+	} {
+		ended := make(chan error, 1)
+		go func() {
+			_, err := rules.Run.Call(t.Context(), conn, rules.RunRequest{Ref: ref, ID: scenario.id})
+			ended <- err
+		}()
+		runningPID(t, sub)
+		if scenario.restarts != nil {
+			ok(t, scenario.restarts.Stop())
+			scenario.restarts.Start()
+		}
+		eventually(t, "the run is canceled", func() error {
+			_, err := operation.Cancel.Call(bounded(t), conn, scenario.id)
+			return err
+		})
+		if err := <-ended; err == nil || !strings.Contains(err.Error(), "canceled by") {
+			t.Fatalf("%s: the run returned %v, want its cancellation", scenario.id, err)
+		}
+		for _, container := range sub.Podman.Containers() {
+			if container.State == podman.StateRunning {
+				t.Fatalf("%s: the job still runs", scenario.id)
+			}
+		}
+		status, err := rules.Get.Call(bounded(t), conn, ref)
+		if err != nil || status.State != "waiting" || len(status.Runs) == 0 || status.Runs[0].Error != "canceled" {
+			t.Fatalf("%s: got %+v and %v, want a waiting rule whose last run was canceled", scenario.id, status, err)
 		}
 	}
 }

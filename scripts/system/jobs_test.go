@@ -20,6 +20,7 @@ services:
     x-piccolo:
       rules:
         - {name: ping, every: 10s, do: exec, command: [/app, check, "http://127.0.0.1:8080/healthz"]}
+        - {name: slow, do: exec, command: [/app, worker, -exit-after, 2h]}
         - {name: wrong, do: exec, command: [/app, nonsense]}
   dump:
     image: localhost/worker:1
@@ -59,8 +60,18 @@ func TestJobs(t *testing.T) {
 		c.piccolo(b, ok(), "signal set chores parked=true")
 		c.shows(b, "app show chores", `display.* Running`)
 	})
-	c.chapter("a run outlives the daemon and an update", func(c *cluster) {
+	c.chapter("a canceled run stops", func(c *cluster) {
 		c.deploy(fmt.Sprintf(chores, "1h"), ok())
+		for rule, process := range map[string]string{"dump": "worker -exit-after 1h", "web/slow": "worker -exit-after 2h"} {
+			const script = `piccolo rule run "chores/$1" & command=$!
+				timeout 60 sh -c 'until pgrep -f "^/app $0"; do sleep 0.1; done' "$2"
+				piccolo operation cancel "$(piccolo operation ls | awk '/ running/ {print $1}')"
+				! pgrep -f "^/app $2" && wait $command`
+			c.expect(b, fails(4, "canceled by"), "sh", "-ec", script, "sh", rule, process)
+		}
+		c.shows(b, "rule ls", `chores/dump/run .* waiting .* canceled`, `chores/web/slow .* waiting .* canceled`)
+	})
+	c.chapter("a run outlives the daemon and an update", func(c *cluster) {
 		b.Spawn("piccolo", "rule", "run", "chores/dump")
 		before := c.settled(3)
 		c.piccolo(b, fails(4, "already running"), "rule run chores/dump")

@@ -30,7 +30,12 @@ type Job struct {
 	// machine has been up since. After a reboot, the container is started only if its restart policy retries failures.
 	Resume   time.Time
 	SameBoot bool
+	// Canceled is optional. When it is closed, the container is stopped, and the run ends with the error Canceled.
+	Canceled <-chan struct{}
 }
+
+// Canceled is the error of a run that a user has canceled.
+const Canceled = "canceled"
 
 // NotStarted is the error of a run whose instance was stopped or removed first. Masters recognize it, so it
 // must not change.
@@ -47,7 +52,9 @@ type job struct {
 	started bool
 	// problem is why the run fails, or empty.
 	problem workload.Text
-	done    chan workload.RuleRun // capacity 1
+	// canceled means that the runner has seen Canceled closed.
+	canceled bool
+	done     chan workload.RuleRun // capacity 1
 }
 
 // RunJob runs a job and returns its exit code, error and output. If ctx is done first, it returns an error and the run
@@ -55,11 +62,17 @@ type job struct {
 func (w *Runner) RunJob(ctx context.Context, request Job) (workload.RuleRun, error) {
 	j := &job{Job: request, requested: time.Now(), began: w.opts.Clock.Now(), done: make(chan workload.RuleRun, 1)}
 	w.changed(func(in *inbox) { in.jobs = append(in.jobs, j) })
-	select {
-	case run := <-j.done:
-		return run, nil
-	case <-ctx.Done():
-		return workload.RuleRun{}, ctx.Err()
+	canceled := request.Canceled
+	for {
+		select {
+		case <-canceled:
+			canceled = nil
+			w.changed(func(in *inbox) { in.canceled = append(in.canceled, j) })
+		case run := <-j.done:
+			return run, nil
+		case <-ctx.Done():
+			return workload.RuleRun{}, ctx.Err()
+		}
 	}
 }
 
@@ -75,7 +88,8 @@ func (w *Runner) gated(u *unit) bool {
 		return false
 	case u.want.Gate == workload.GateJob:
 		w.claim(u)
-		if u.runs() || u.job != nil && u.job.problem == noReason {
+		isRequested := u.job != nil && u.job.problem == noReason && !u.job.canceled
+		if u.runs() || isRequested {
 			return false
 		}
 		w.idle(u, noReason)
@@ -225,16 +239,24 @@ func (w *Runner) supervise(j *job) {
 		w.awaitUnit(j, late)
 		return
 	}
-	if u.busy != "" || u.uncertain || !w.up || w.now < u.notBefore {
+	if u.busy != "" || u.uncertain || !w.up {
+		return
+	}
+	if j.canceled && !u.runs() {
+		w.endJob(j, workload.Say(Canceled))
+		return
+	}
+	if w.now < u.notBefore {
 		return
 	}
 	barred := u.want == nil || w.mayNotRun(u) != noReason
 	switch {
 	case u.runs():
 		j.started = true
-		if late {
-			w.setStopping(u, workload.Say("timed out after "+span(j.Timeout)))
-			w.stop(u, endingRest, grace(u))
+		if j.canceled {
+			w.stopRun(u, Canceled)
+		} else if late {
+			w.stopRun(u, "timed out after "+span(j.Timeout))
 		}
 	case j.problem != noReason:
 		w.endJob(j, j.problem)
@@ -256,14 +278,22 @@ func (w *Runner) supervise(j *job) {
 	}
 }
 
-// awaitUnit ends a job without a unit if it has timed out, or if its instance was removed or stopped on request. The
-// latter waits for briefRun, because a request can arrive just before the plan with its instance.
+// stopRun stops the container of a job before it has finished.
+func (w *Runner) stopRun(u *unit, reason string) {
+	w.setStopping(u, workload.Say(reason))
+	w.stop(u, endingRest, grace(u))
+}
+
+// awaitUnit ends a job without a unit if it is canceled or has timed out, or if its instance was removed or stopped on
+// request. The latter waits for briefRun, because a request can arrive just before the plan with its instance.
 func (w *Runner) awaitUnit(j *job, late bool) {
 	at := slices.IndexFunc(w.order, func(u *unit) bool {
 		return j.isFor(u.want) && (!w.stoppedLocally(u) || u.want.Wait != "")
 	})
 	gone := at < 0 && (late || w.now >= j.began+briefRun)
 	switch {
+	case j.canceled && !w.mayHaveRun(j): // otherwise its unit must stop the container
+		w.endJob(j, workload.Say(Canceled))
 	case gone && w.mayHaveRun(j): // after NotStarted, another node would repeat the run
 		w.endJob(j, runInterrupted)
 	case gone:

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,10 +24,16 @@ func dump(change ...func(*workload.Instance)) workload.Instance {
 
 // request starts a run of "dump". The returned function checks its error and the number of starts so far.
 func (r *rig) request(timeout time.Duration, resume time.Time) func(problem string, starts int) workload.RuleRun {
+	return r.requestUntil(nil, timeout, resume)
+}
+
+// requestUntil is like request, for a run that is canceled when the channel is closed.
+func (r *rig) requestUntil(canceled <-chan struct{}, timeout time.Duration, resume time.Time) func(string, int) workload.RuleRun {
 	ctx, cancel := context.WithCancel(context.Background())
 	r.t.Cleanup(cancel)
 	w, done := r.Runner, make(chan workload.RuleRun, 1)
 	job := Job{App: "shop", Service: "dump", Slot: "1", Timeout: timeout, Resume: resume, SameBoot: resume.After(r.lastPowerCut)}
+	job.Canceled = canceled
 	go func() {
 		run, _ := w.RunJob(ctx, job)
 		done <- run
@@ -83,6 +90,34 @@ func TestJobReportsExitCodeAndOutput(t *testing.T) {
 			t.Errorf("completed %v, unfinished %v, %d containers", r.Completed(), r.Unfinished(), r.count("create"))
 		}
 	})
+}
+
+func TestCanceledJobEndsAndIsNotStartedAgain(t *testing.T) {
+	for name, c := range map[string]struct {
+		image  string
+		starts int
+	}{
+		"it runs":                {starts: 1},
+		"it waits for its image": {image: "missing"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.engine.edit(func() { r.engine.fails["pull missing"] = errors.New("registry is down") })
+				withImage := func(i *workload.Instance) { i.Spec.Image = cmp.Or(c.image, i.Spec.Image) }
+				r.applyPlan(dump(policy(workload.RestartOnFailure, 0), withImage))
+				canceled := make(chan struct{})
+				ended := r.requestUntil(canceled, time.Hour, time.Time{})
+				r.after(5 * time.Minute)
+				close(canceled)
+				r.after(30 * time.Second)
+				ended(Canceled, c.starts)
+				r.after(2 * time.Hour)
+				if s := r.status("dump"); s.PID != 0 || r.count("start shop-dump") != c.starts {
+					t.Errorf("got %+v after %d starts, want no process after %d", s, r.count("start shop-dump"), c.starts)
+				}
+			})
+		})
+	}
 }
 
 func TestJobThatCannotStart(t *testing.T) {

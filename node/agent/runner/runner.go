@@ -213,6 +213,8 @@ type inbox struct {
 	// jobs and enabled hold the arguments of RunJob and Enable.
 	jobs    []*job
 	enabled map[string]bool
+	// canceled lists the jobs whose Canceled has been closed.
+	canceled []*job
 	// networks and volumes mean that those of Podman may have changed.
 	networks, volumes bool
 	// addresses holds the argument of SetAddresses.
@@ -463,6 +465,9 @@ func (w *Runner) read() {
 	w.readRepairs(in)
 	w.readAddresses(in)
 	w.jobs = append(w.jobs, in.jobs...)
+	for _, j := range in.canceled {
+		j.canceled = true
+	}
 	if in.enabled != nil {
 		w.enabled = in.enabled
 	}

@@ -60,7 +60,7 @@ func saveCheckpoint(ctx context.Context, state any, committed bool) error {
 	}
 	_, err = a.records.Update(ctx, a.writer, a.id, func(r *Record) error {
 		if r.CancelReason != "" {
-			return errCanceled
+			return ErrCanceled
 		}
 		r.Checkpoint = checkpoint
 		r.Committed = committed

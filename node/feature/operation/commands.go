@@ -26,8 +26,8 @@ func Commands() []op.Command {
 		Action:   op.Custom(runWatch),
 	}, {
 		Path: "operation cancel", Args: "ID", Usage: "cancel an operation",
-		Help: "The services start again on the data that they had. " +
-			"An operation cannot be canceled once it has begun to replace data, to remove a node or to run a rule.",
+		Help: "The services start again on the data that they had, and a job or a rule's command is stopped. " +
+			"An operation cannot be canceled once it has begun to replace data, to remove a node or to change an app.",
 		Examples: []string{"piccolo operation cancel k3v7q2m5xw4d"},
 		Action:   op.Custom(runCancel),
 	}}
@@ -61,6 +61,8 @@ func runCancel(ctx context.Context, c op.Doer, id string) (op.Output, error) {
 	o, err := Follow(ctx, c, id)
 	if err == nil && o.State == Done {
 		err = api.Conflictf("operation %s has finished before it could be canceled: %s", o.ID, o.Summary)
+	} else if err == nil && o.State == Failed {
+		err = o.Err()
 	}
 	return op.Output{Value: op.Outcome{Done: Canceled}, Text: fmt.Sprintf("Operation %s canceled.", id)}, err
 }

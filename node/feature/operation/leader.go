@@ -104,7 +104,7 @@ func (l *leader) pass() (again time.Duration) {
 			})
 		}
 		if r.CancelReason != "" {
-			x.stop(errCanceled)
+			x.stop(ErrCanceled)
 		}
 	}
 	l.mu.Unlock()
@@ -118,7 +118,8 @@ func (l *leader) pass() (again time.Duration) {
 	return again
 }
 
-var errCanceled = api.Conflictf("the operation was canceled")
+// ErrCanceled is the cause with which a cancellation ends an attempt.
+var ErrCanceled = api.Conflictf("the operation was canceled")
 
 // runOf returns the run of an operation. The caller must hold l.mu.
 func (l *leader) runOf(id string) *run {
@@ -148,20 +149,7 @@ func (l *leader) cancelIfRevoked(r Record) {
 // advance makes attempts until the operation or the term ends.
 func (l *leader) advance(ctx context.Context, r Record) {
 	kind, known := l.kinds[r.Kind]
-	ctx = context.WithValue(ctx, attemptKey{}, attempt{l, r.ID})
-	ctx = op.WithProgress(ctx, func(p op.Progress) { l.report(r.ID, p) })
 	var result any
-	try := func() (err error) {
-		// The checkpoint must include a write whose answer the previous attempt has lost.
-		if err = l.h.Fresh(l.ctx); err == nil {
-			result, err = kind.Work(ctx, r.Author, r.Plan)
-		}
-		if err != nil {
-			return api.Classify(err) // only then is a change among the masters an interruption
-		}
-		return nil
-	}
-
 	var err error
 	switch {
 	case !known:
@@ -173,15 +161,39 @@ func (l *leader) advance(ctx context.Context, r Record) {
 		err = api.Conflictf("a master with version 1.0 has led during the operation").
 			WithHint("check its effect with `piccolo status` before you run the command again")
 	default:
-		err = api.Resume(ctx, try(), try)
+		result, err = l.makeAttempts(ctx, r, kind.Work)
+	}
+
+	abortFailed := false
+	if now, _ := l.records.Get(r.ID); err != nil && now.Value.CancelReason != "" && kind.Abort != nil {
+		result, err = l.makeAttempts(l.ctx, r, kind.Abort)
+		abortFailed = err != nil && !errors.Is(err, ErrCanceled)
 	}
 	if l.ctx.Err() == nil { // otherwise the next leader continues
-		l.end(r, result, err)
+		l.end(r, result, err, abortFailed)
 	}
 }
 
-// end stores the outcome of an operation.
-func (l *leader) end(r Record, result any, failure error) {
+// makeAttempts calls work, and again after each interruption.
+func (l *leader) makeAttempts(ctx context.Context, r Record, work Work) (result any, _ error) {
+	ctx = context.WithValue(ctx, attemptKey{}, attempt{l, r.ID})
+	ctx = op.WithProgress(ctx, func(p op.Progress) { l.report(r.ID, p) })
+	try := func() (err error) {
+		// The checkpoint must include a write whose answer the previous attempt has lost.
+		if err = l.h.Fresh(l.ctx); err == nil {
+			result, err = work(ctx, r.Author, r.Plan)
+		}
+		if err != nil {
+			return api.Classify(err) // only then is a change among the masters an interruption
+		}
+		return nil
+	}
+	err := api.Resume(ctx, try(), try)
+	return result, err
+}
+
+// end stores the outcome of an operation. abortFailed means that a cancellation has not stopped its work.
+func (l *leader) end(r Record, result any, failure error, abortFailed bool) {
 	whole := encodeResult(result)
 	stored := whole
 	if redact := l.kinds[r.Kind].Redact; redact != nil && result != nil {
@@ -201,6 +213,9 @@ func (l *leader) end(r Record, result any, failure error) {
 	finish := func(now *Record) error {
 		now.EndedAt = l.h.Now().UTC()
 		now.Result = stored
+		if abortFailed {
+			now.CancelReason = ""
+		}
 		now.State, now.Problem = outcome(*now, failure)
 		r = *now
 		return nil

@@ -104,16 +104,22 @@ type Kind struct {
 	// NeedsNoRecord means that Work recognizes a repeated request by itself. Such a request is also served while no
 	// record can be stored, even if it has an ID.
 	NeedsNoRecord bool
+	// Detached means that the operation outlasts its caller even if the request has no ID.
+	Detached bool
 	// Work makes one attempt. Its result is kept even if it also returns an error.
-	Work func(ctx context.Context, author auth.Principal, plan json.RawMessage) (any, error)
+	Work Work
+	// Abort, if set, follows the last attempt of a canceled operation, and stops what continues without an attempt. It
+	// returns ErrCanceled if it has done so, and the result if the work had finished. Other errors fail the operation.
+	Abort Work
 	// Redact, if set, returns the part of a result that may be stored.
 	Redact func(result any) any
 }
 
-// WorkOf returns the Kind.Work that decodes the plan and calls work.
-func WorkOf[Plan, Result any](
-	work func(context.Context, auth.Principal, Plan) (Result, error),
-) func(context.Context, auth.Principal, json.RawMessage) (any, error) {
+// Work is an attempt of an operation.
+type Work func(ctx context.Context, author auth.Principal, plan json.RawMessage) (any, error)
+
+// WorkOf returns the Work that decodes the plan and calls work.
+func WorkOf[Plan, Result any](work func(context.Context, auth.Principal, Plan) (Result, error)) Work {
 	return func(ctx context.Context, author auth.Principal, text json.RawMessage) (any, error) {
 		var plan Plan
 		if err := json.Unmarshal(text, &plan); err != nil {

@@ -188,6 +188,53 @@ func TestCanceledOperationCannotCommit(t *testing.T) {
 	c.WantError(err, api.KindConflict, "paint shop: canceled by operator")
 }
 
+func TestAbortDecidesHowACanceledOperationEnds(t *testing.T) {
+	abort := func(_ context.Context, _ auth.Principal, wantedState string) (any, error) {
+		return nil, map[string]error{Canceled: ErrCanceled, Failed: api.Conflictf("it still runs")}[wantedState]
+	}
+	began := make(chan struct{})
+	work := func(ctx context.Context, _ auth.Principal, _ string) (any, error) {
+		began <- struct{}{}
+		<-ctx.Done()
+		return nil, context.Cause(ctx)
+	}
+	c := start(t, nil, func(h *feature.Host) {
+		Of(h).Define(Kind{Name: "job", Needs: auth.AppsWrite, Work: WorkOf(work), Abort: WorkOf(abort)})
+	})
+	for _, state := range []string{Canceled, Done, Failed} {
+		plan := func() (any, error) { return state, nil }
+		wait := c.begin(t.Context(), anna, Request{ID: state, Kind: "job", Summary: "run a job", Plan: plan})
+		<-began
+		c.Must(c.s.cancel(t.Context(), anna, state))
+		c.wantEnd(state, state)
+		if _, err := wait(); state == Failed {
+			c.WantError(err, api.KindConflict, "it still runs")
+		}
+	}
+}
+
+func TestDetachedOperationOutlastsACallerWithoutID(t *testing.T) {
+	var c *cluster
+	work := func(ctx context.Context, _ auth.Principal, _ string) (string, error) { return c.pause(ctx) }
+	c = start(t, nil, func(h *feature.Host) {
+		Of(h).Define(Kind{Name: "job", Needs: auth.AppsWrite, Detached: true, Work: WorkOf(work)})
+	})
+	request := paint("")
+	request.Kind = "job"
+	connection, disconnect := context.WithCancel(t.Context())
+	wait := c.begin(connection, anna, request)
+	id := c.awaitStep("paused").ID
+	disconnect()
+	if _, err := wait(); !errors.Is(err, context.Canceled) {
+		t.Errorf("the request returned %v, want context.Canceled", err)
+	}
+	if o, err := c.s.get(t.Context(), anna, id); err != nil || !o.Cancelable {
+		t.Errorf("got %+v and %v, want an operation that was not canceled", o, err)
+	}
+	close(c.proceed)
+	c.wantEnd(id, Done)
+}
+
 func TestOperationsRespectTheRightsOnTheirApp(t *testing.T) {
 	c := start(t, (*cluster).pause)
 	ctx, viewer, stranger := t.Context(), c.As(auth.RoleViewer), c.As(auth.RoleOperator, "blog")

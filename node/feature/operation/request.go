@@ -97,7 +97,8 @@ func (s *Service) Do(ctx context.Context, p auth.Principal, r Request, result an
 	ended, err := l.await(ctx, id, func(Record) bool { return false })
 	if err != nil {
 		callerLeft := !errors.Is(context.Cause(ctx), op.ErrInterrupted) && l.ctx.Err() == nil
-		if callerLeft && created && r.ID == "" {
+		endsWithCaller := created && r.ID == "" && !s.kinds[r.Kind].Detached
+		if callerLeft && endsWithCaller {
 			ctx, cancel := context.WithTimeout(l.ctx, cancelTimeout)
 			defer cancel()
 			_ = s.requestCancel(ctx, l.writer, id, "canceled because its caller disconnected") // or it is too late

@@ -31,10 +31,11 @@ func Commands() []op.Command {
 		Path: "rule show", Args: "RULE", Usage: "show a rule's values and its last runs", Help: names,
 		Examples: []string{"piccolo rule show shop/dump"}, Action: op.Custom(runShow),
 	}, {
-		Path:     "rule run",
-		Args:     "RULE",
-		Usage:    "run a rule's action now",
-		Help:     names + " The command waits for the action, prints its last output and exits with its exit code.",
+		Path:  "rule run",
+		Args:  "RULE",
+		Usage: "run a rule's action now",
+		Help: names + " The command waits for the action, prints its last output and exits with its exit code. " +
+			"Ctrl-C stops a job or a command, except with --local.",
 		Examples: []string{"piccolo rule run shop/dump", "piccolo rule run shop/cloud/update"},
 		Action:   op.Custom(runRun),
 	}, {

@@ -50,7 +50,7 @@ func (r RunRequest) operationID() string {
 }
 
 // Run performs a rule's action now, regardless of its trigger, and waits for the result. A run that fails is a
-// successful response with an error field.
+// successful response with an error field. The run continues if the caller disconnects.
 var Run = op.Op[RunRequest, workload.RuleRun]{
 	ID: "runRule", Route: "POST /api/v1/apps/{app}/rules/{service}/{name}/run", Summary: "run a rule",
 	Needs: auth.AppsWrite, On: RunRequest.resource, ServedBy: op.Leader, Flags: op.Long,
@@ -78,8 +78,8 @@ type runPlan struct {
 
 // runCheckpoint is the progress of a manual run.
 type runCheckpoint struct {
-	// Begun means that an attempt may have sent orders to the nodes.
-	Begun bool `json:"begun,omitempty"`
+	// Nodes lists the IDs of the nodes to which an attempt may have sent orders.
+	Nodes []string `json:"nodes,omitempty"`
 	// Applied is stored in the transaction of an action that must not take effect twice.
 	Applied bool `json:"applied,omitempty"`
 }
@@ -133,16 +133,13 @@ func (s *server) attemptRun(ctx context.Context, p auth.Principal, plan runPlan)
 	if before.Applied {
 		return workload.RuleRun{Start: record.StartedAt}, nil
 	}
-	if err := operation.Commit(ctx, runCheckpoint{Begun: true}); err != nil {
-		return workload.RuleRun{}, err
+	if plan.Do.OnNode() {
+		return s.runOnNodes(ctx, plan, before)
 	}
 
-	if plan.Do.OnNode() {
-		request := board.Request{Ref: plan.Rule, Do: plan.Do, ID: cmp.Or(plan.ID, record.ID), Age: plan.Resume}
-		if before.Begun {
-			request.Age += max(s.Now().Sub(record.StartedAt), time.Second)
-		}
-		return board.Run(ctx, s.Host, request)
+	// The leader's own actions change the app in one step, so they cannot be canceled.
+	if err := operation.Commit(ctx, before); err != nil {
+		return workload.RuleRun{}, err
 	}
 	l, err := s.leading(ctx)
 	if err != nil {
@@ -150,11 +147,64 @@ func (s *server) attemptRun(ctx context.Context, p auth.Principal, plan runPlan)
 	}
 	var with []records.Write
 	if isCumulative(plan.Do) {
-		if with, err = operation.With(ctx, runCheckpoint{Begun: true, Applied: true}); err != nil {
+		if with, err = operation.With(ctx, runCheckpoint{Applied: true}); err != nil {
 			return workload.RuleRun{}, err
 		}
 	}
 	return l.runNow(ctx, p, Ref(plan.Rule), with)
+}
+
+// runOnNodes is one attempt of a job or a command. It can be canceled as long as all its nodes are able to stop it.
+func (s *server) runOnNodes(ctx context.Context, plan runPlan, state runCheckpoint) (workload.RuleRun, error) {
+	record := operation.Current(ctx)
+	request := plan.request(record)
+	if len(state.Nodes) > 0 {
+		request.Age += max(s.Now().Sub(record.StartedAt), time.Second)
+	}
+	nodesAreUnknown := plan.Resume > 0 // the first request has left no record
+	if nodesAreUnknown {
+		if err := operation.Commit(ctx, state); err != nil {
+			return workload.RuleRun{}, err
+		}
+	}
+	return board.Run(ctx, s.Host, request, func(nodes []string) error {
+		state.Nodes = slices.Concat(state.Nodes, nodes)
+		slices.Sort(state.Nodes)
+		state.Nodes = slices.Compact(state.Nodes)
+		if nodesAreUnknown || slices.ContainsFunc(state.Nodes, s.cannotCancel) {
+			return operation.Commit(ctx, state)
+		}
+		return operation.Save(ctx, state)
+	})
+}
+
+func (p runPlan) request(record operation.Record) board.Request {
+	return board.Request{Ref: p.Rule, Do: p.Do, ID: cmp.Or(p.ID, record.ID), Age: p.Resume}
+}
+
+// cannotCancel reports whether a node is too old to stop a manual run.
+func (s *server) cannotCancel(id string) bool {
+	n, err := s.Cluster.Node(id)
+	return err == nil && n.Format < board.CancelFormat
+}
+
+// abortRun stops a manual run that was canceled.
+func (s *server) abortRun(ctx context.Context, _ auth.Principal, plan runPlan) (any, error) {
+	var state runCheckpoint
+	if err := operation.Load(ctx, &state); err != nil {
+		return nil, err
+	}
+	record := operation.Current(ctx)
+	request := plan.request(record)
+	request.Age = s.Now().Sub(record.StartedAt)
+	run, stopped, err := board.Cancel(ctx, s.Host, request, state.Nodes)
+	switch {
+	case err != nil:
+		return nil, err
+	case stopped:
+		return nil, operation.ErrCanceled
+	}
+	return run, nil
 }
 
 // storableRun removes a run's output, which may be large or confidential.

@@ -119,7 +119,9 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, Run, s.run)
 	s.operations.Define(operation.Kind{
 		Name: kindRun, Needs: Run.Needs, Work: operation.WorkOf(s.attemptRun), Redact: storableRun,
+		Abort:         operation.WorkOf(s.abortRun),
 		NeedsNoRecord: true, // the nodes remember the IDs of their runs
+		Detached:      true, // a webhook that starts a job need not wait for it
 	})
 	op.Handle(h.Router, ListSignals, s.listSignals)
 	op.Handle(h.Router, SetSignal, s.setSignal)

@@ -58,6 +58,7 @@ func ServeNode(n *feature.Node) {
 	n.Handle(statusCall, b.serveStatus)
 	n.Handle(runCall, b.serveRun)
 	n.Handle(resultsCall, b.serveResults)
+	n.Handle(cancelCall, b.serveCancel)
 	n.Go(b.signals.Run)
 	n.Go(b.run)
 }

@@ -114,6 +114,11 @@ func (e *entry) release() {
 	e.Boot = ""
 }
 
+// addRun adds a run to the latest ones.
+func (e *entry) addRun(run workload.RuleRun) {
+	e.runs = append([]workload.RuleRun{run}, e.runs[:min(len(e.runs), keptRuns-1)]...)
+}
+
 // failure returns the rule's failure, whose Error is empty if there is none. A problem with its trigger does not count
 // in the daemon's first minute, when the date is often unknown.
 func (e *entry) failure(uptime time.Duration) Failure {

@@ -73,11 +73,12 @@ func (b *board) moved(ref Ref) []movedJob {
 
 // successes returns what to report for a rule without a failure: an entry for each lost run that it has made up for.
 func (b *board) successes(e *entry) (list []Failure) {
-	if len(e.runs) == 0 {
+	latest := slices.IndexFunc(e.runs, func(run workload.RuleRun) bool { return run.Error == "" })
+	if latest < 0 { // there are none, or they were canceled
 		return nil
 	}
 	for _, job := range b.moved(e.Ref) {
-		if job.LostAt == 0 || e.runs[0].Start.Sub(time.Unix(job.LostAt, 0)) > sameRun {
+		if job.LostAt == 0 || e.runs[latest].Start.Sub(time.Unix(job.LostAt, 0)) > sameRun {
 			list = append(list, Failure{Ref: e.Ref, LostAt: job.LostAt})
 		}
 	}

@@ -30,8 +30,11 @@ type Request struct {
 	Age time.Duration
 }
 
-// Run runs a rule once for each slot, and waits for the runs to end. It returns a failed run if there is one.
-func Run(ctx context.Context, h *feature.Host, r Request) (workload.RuleRun, error) {
+// Run runs a rule once for each slot, and waits for the runs to end. It returns a failed run if there is one. It calls
+// announce before it sends orders to nodes, and sends none if that fails. The runs continue if ctx ends.
+func Run(
+	ctx context.Context, h *feature.Host, r Request, announce func(nodes []string) error,
+) (workload.RuleRun, error) {
 	id := cmp.Or(r.ID, rand.Text())
 	var earlier []answer[[]outcome]
 	if r.Age > 0 {
@@ -48,10 +51,15 @@ func Run(ctx context.Context, h *feature.Host, r Request) (workload.RuleRun, err
 	if err := m.resume(earlier); err != nil {
 		return workload.RuleRun{}, err
 	}
-	return m.run(func(slots map[string][]string) []answer[outcome] {
-		return ask[outcome](ctx, h, slices.Sorted(maps.Keys(slots)), runCall, func(node string) any {
+	return m.run(func(slots map[string][]string) ([]answer[outcome], error) {
+		nodes := slices.Sorted(maps.Keys(slots))
+		if err := announce(nodes); err != nil {
+			return nil, err
+		}
+		answers := ask[outcome](ctx, h, nodes, runCall, func(node string) any {
 			return order{Ref: r.Ref, ID: id, Slots: slots[node]}
 		})
+		return answers, context.Cause(ctx) // the runs that have ended must not pass for all of them
 	})
 }
 
@@ -105,9 +113,13 @@ func (m *manualRun) resume(earlier []answer[[]outcome]) error {
 }
 
 // run calls the nodes, each with its slots, until every slot is served or has no node left.
-func (m *manualRun) run(call func(slots map[string][]string) []answer[outcome]) (workload.RuleRun, error) {
+func (m *manualRun) run(call func(slots map[string][]string) ([]answer[outcome], error)) (workload.RuleRun, error) {
 	for slots := m.assign(); len(slots) > 0; slots = m.assign() {
-		for _, a := range call(slots) {
+		answers, err := call(slots)
+		if err != nil {
+			return workload.RuleRun{}, err
+		}
+		for _, a := range answers {
 			m.add(a, slots[a.node])
 		}
 	}

@@ -13,7 +13,10 @@ import (
 
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store/cache"
 )
 
 // instancesAt returns a job's instances for words of the form NODE/SLOT.
@@ -53,14 +56,14 @@ func answerOf(node string, slots []string) answer[outcome] {
 // perform returns the calls of a run, with a space between its rounds, and its result.
 func perform(m *manualRun) (calls, result string) {
 	var rounds []string
-	run, err := m.run(func(slots map[string][]string) (answers []answer[outcome]) {
+	run, err := m.run(func(slots map[string][]string) (answers []answer[outcome], _ error) {
 		var round []string
 		for _, node := range slices.Sorted(maps.Keys(slots)) {
 			round = append(round, node+"/"+strings.Join(slots[node], ","))
 			answers = append(answers, answerOf(node, slots[node]))
 		}
 		rounds = append(rounds, strings.Join(round, "+"))
-		return answers
+		return answers, nil
 	})
 	result = run.Error + run.Message
 	if err != nil {
@@ -157,5 +160,17 @@ func TestManualRunThatPassesToAnotherNodeIsNoFailure(t *testing.T) {
 	b.end(e, answerOf("leaves", []string{"1"}).value, b.accept(order{}))
 	if failures, _ := b.lostRuns(time.Now()); len(failures) > 0 || len(e.runs) > 0 {
 		t.Errorf("got failures %v and runs %v, want none", failures, e.runs)
+	}
+}
+
+func TestOrderThatArrivesAfterItsCancellationStartsNothing(t *testing.T) {
+	stored, err := cache.New(cache.Options{Dir: t.TempDir()})
+	runtest.OK(t, err)
+	b := &board{Node: &feature.Node{Cache: stored}}
+	ref := Ref{App: "shop", Service: "job", Name: "run"}
+	b.cancel(order{Ref: ref, ID: "id"})
+	r, err := b.runNow(t.Context(), order{Ref: ref, ID: "id", Slots: []string{"1"}})
+	if err != nil || !r.ended() || !r.Outcome.Canceled {
+		t.Errorf("got %+v and %v, want the receipt of a canceled run", r, err)
 	}
 }

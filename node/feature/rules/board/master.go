@@ -20,7 +20,7 @@ import (
 const (
 	// partName names the feature's part of plans and reports. The others name the handlers on a node.
 	partName, statusCall, runCall = "rules", "rule-status", "rule-run"
-	resultsCall                   = "rule-results"
+	resultsCall, cancelCall       = "rule-results", "rule-cancel"
 	statusTimeout                 = 3 * time.Second
 	// maxAnswer limits a node's answer, in bytes.
 	maxAnswer = 4 << 20

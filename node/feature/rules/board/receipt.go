@@ -36,6 +36,8 @@ type outcome struct {
 	Unstarted []string `json:"unstarted,omitempty"`
 	// Busy means that the node has refused an order with an ID, because it is running the rule. Error is the refusal.
 	Busy bool `json:"busy,omitempty"`
+	// Canceled means that a cancellation has ended the run of at least one slot.
+	Canceled bool `json:"canceled,omitempty"`
 }
 
 // receipt records that the node has accepted an order. It outlasts the connection, the daemon and the job's stay on the
@@ -47,6 +49,15 @@ type receipt struct {
 	done    chan struct{}
 	// supervised means that this daemon has started or taken over the run.
 	supervised bool
+	// wanted ends when cancel is called. That is not stored: the leader repeats its request until the run has ended.
+	wanted context.Context
+	cancel context.CancelFunc
+}
+
+// open initializes the fields that are not stored.
+func (r *receipt) open() {
+	r.done = make(chan struct{})
+	r.wanted, r.cancel = context.WithCancel(context.Background())
 }
 
 func (r *receipt) ended() bool { return r.Outcome != nil }
@@ -73,7 +84,7 @@ func (b *board) loadReceipts() {
 	}
 	b.receipts = stored.Value
 	for _, r := range b.receipts {
-		r.done = make(chan struct{})
+		r.open()
 		if r.ended() {
 			close(r.done)
 		}
@@ -98,7 +109,8 @@ func (b *board) saveReceipts() {
 
 // accept returns a new receipt, which the node keeps if the order has an ID.
 func (b *board) accept(o order) *receipt {
-	r := &receipt{Order: o, done: make(chan struct{})}
+	r := &receipt{Order: o}
+	r.open()
 	if o.ID == "" {
 		return r
 	}

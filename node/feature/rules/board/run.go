@@ -50,10 +50,13 @@ func (b *board) start(ctx context.Context, e *entry, resume time.Time, manual *r
 		SameBoot: !resume.IsZero() && e.Boot == machine.StartID(),
 	}
 	var slots []string
+	wanted := context.Background()
 	if manual != nil {
 		manual.supervised = true
 		slots = manual.Order.Slots
+		wanted = manual.wanted
 	}
+	job.Canceled = wanted.Done()
 	if len(slots) == 0 {
 		slots = b.jobSlots(e, !resume.IsZero())
 	}
@@ -62,7 +65,8 @@ func (b *board) start(ctx context.Context, e *entry, resume time.Time, manual *r
 		if r.Do == workload.DoRun {
 			run = b.runJobs(ctx, job, slots)
 		} else {
-			run = outcome{RuleRun: b.exec(ctx, r, statuses), Served: slots}
+			run = b.execWhile(ctx, wanted, r, statuses)
+			run.Served = slots
 		}
 		if ctx.Err() != nil {
 			return // the next daemon takes the job over
@@ -116,6 +120,7 @@ func outcomeOf(slots []string, runs []workload.RuleRun) outcome {
 			continue
 		}
 		result.Served = append(result.Served, slots[n])
+		result.Canceled = result.Canceled || run.Error == runner.Canceled
 		started = append(started, run)
 	}
 	if len(started) > 0 {
@@ -125,16 +130,33 @@ func outcomeOf(slots []string, runs []workload.RuleRun) outcome {
 }
 
 // end completes what start began. A manual run that has not started is no failure of the rule: the master passes it to
-// the job's new node, or else the user gets the error.
+// the job's new node, or else the user gets the error. A canceled run neither raises nor resolves a failure.
 func (b *board) end(e *entry, run outcome, manual *receipt) {
-	if manual != nil && run.Error == runner.NotStarted {
+	switch {
+	case manual != nil && run.Error == runner.NotStarted:
 		e.release()
-	} else {
+	case run.Error == runner.Canceled:
+		e.release()
+		e.addRun(run.RuleRun)
+		b.Event("Rule", e.App, e.String(), workload.SeverityInfo, workload.Say("rule ", e.String(), " was canceled"))
+	default:
 		b.finish(e, run.RuleRun)
 	}
 	if manual != nil {
 		b.recordOutcome(manual, run)
 	}
+}
+
+// execWhile is like exec, but kills the command when wanted ends.
+func (b *board) execWhile(ctx, wanted context.Context, r workload.Rule, statuses []workload.InstanceStatus) outcome {
+	ctx, kill := context.WithCancel(ctx)
+	defer kill()
+	defer context.AfterFunc(wanted, kill)()
+	run := b.exec(ctx, r, statuses)
+	if run.Error != "" && wanted.Err() != nil {
+		return outcome{RuleRun: workload.RuleRun{Error: runner.Canceled, Output: run.Output}, Canceled: true}
+	}
+	return outcome{RuleRun: run}
 }
 
 // exec runs a rule's command in the first ready container.
@@ -165,7 +187,7 @@ func (b *board) exec(ctx context.Context, r workload.Rule, statuses []workload.I
 // finish records the result of a run.
 func (b *board) finish(e *entry, run workload.RuleRun) {
 	e.release()
-	e.runs = append([]workload.RuleRun{run}, e.runs[:min(len(e.runs), keptRuns-1)]...)
+	e.addRun(run)
 	failed := run.Error != ""
 	message := workload.Say("succeeded")
 	severity := workload.SeverityInfo
@@ -237,10 +259,11 @@ func (b *board) serveRun(ctx context.Context, request json.RawMessage, s io.Read
 	return json.NewEncoder(s).Encode(result)
 }
 
-// runNow starts a manual run, unless the node has accepted the same order before.
+// runNow starts a manual run, unless the node has accepted the same order before, or its request was canceled.
 func (b *board) runNow(ctx context.Context, o order) (*receipt, error) {
 	for _, r := range b.receipts {
-		if r.isFor(o) && slices.Equal(r.Order.Slots, o.Slots) {
+		isCanceled := r.wanted.Err() != nil
+		if r.isFor(o) && (isCanceled || slices.Equal(r.Order.Slots, o.Slots)) {
 			return r, nil
 		}
 	}
