@@ -118,6 +118,8 @@ type UploadDeployment struct {
 	Deployment Deployment `json:"deployment"`
 	// Warnings repeats the notes of both lists that need the user's attention.
 	Warnings []string `json:"warnings,omitempty"`
+	// Undone repeats the warnings about rollbacks and scales that the deploy undoes. They need the parameter undo.
+	Undone []string `json:"undone,omitempty"`
 	// Removable lists the paths at which a node keeps files that the project no longer has, as values for remove_files.
 	Removable []string `json:"removable,omitempty"`
 }

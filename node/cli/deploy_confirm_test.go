@@ -64,6 +64,30 @@ func TestScriptNeedsYesToUndoARollbackOrAScale(t *testing.T) {
 	first.deploy("revision 10")
 }
 
+func TestConsoleNeedsConsentToUndoARollbackOrAScale(t *testing.T) {
+	c := startProjectCluster(t)
+	wantRevision := func(want int) {
+		t.Helper()
+		if got := c.kept().Current; got != want {
+			t.Fatalf("revision = %d, want %d", got, want)
+		}
+	}
+	c.first.expect("app scale home db=2 -d", 0, "revision 2", "")
+	edit := map[string]string{"web.conf": "broken\n"}
+	c.edit("&dry_run=1", edit, 200, `"undone":["this deploy undoes the scale of db to 2 by admin`)
+	c.edit("", edit, 409, "nothing was deployed, because this deploy undoes the scale of db to 2")
+	c.edit("&if_revision=1", edit, 409, "no longer current")
+	wantRevision(2)
+	c.edit("&undo=true", edit, 200, "undoes the scale of db to 2")
+	wantRevision(3)
+
+	c.first.expect("app rollback home 1 -d", 0, "revision 4", "")
+	c.edit("", edit, 409, "undoes the rollback to 1")
+	wantRevision(4)
+	c.edit("", map[string]string{"web.conf": "fixed\n"}, 200, "")
+	wantRevision(5)
+}
+
 func TestRenamedFolderIsRefused(t *testing.T) {
 	c := startProjectCluster(t)
 	for kind, source := range map[string]string{"volume": "rows", "host": "/srv/rows", "project": "./rows"} {

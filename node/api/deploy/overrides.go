@@ -1,11 +1,15 @@
 package deploy
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/node/workload/keptproject"
@@ -22,17 +26,40 @@ type Overrides struct {
 	Zone    *time.Location
 }
 
+// OverridesOn returns the overrides of an app as p sees them on a master. changes becomes Changes.
+func OverridesOn(
+	ctx context.Context, r *op.Router, p auth.Principal, app string, changes func() bool,
+) (Overrides, error) {
+	revisions, err := api.ListRevisions.Run(ctx, r, p, app)
+	if err != nil && api.Classify(err).Kind != api.KindNotFound {
+		return Overrides{}, err
+	}
+	project := func(revision int) *keptproject.Project {
+		kept, _ := GetProject.Run(ctx, r, p, api.AppConfigQuery{App: app, Revision: revision}) // zero on error
+		return kept.Project
+	}
+	return Overrides{Revisions: revisions, Project: project, Changes: changes, Zone: time.UTC}, nil
+}
+
+// RefuseUndoing returns the error for a deploy that lacks the consent to undo changes. consent says how to give it.
+func RefuseUndoing(undone []string, consent string) error {
+	return api.Conflictf("nothing was deployed, because %s", strings.Join(undone, ", and ")).
+		WithHint("to keep the change, make it in the project too; to undo it, %s", consent)
+}
+
 // Undone returns one sentence for each rollback or scale that a deploy of next would undo.
 func (o Overrides) Undone(next compose.Result) (warnings []string) {
-	if at := o.activeRollback(); at >= 0 && o.bringsBack(next.Project, at) {
-		r := o.Revisions[at]
+	rollback, isActive := o.activeRollback()
+	if isActive && o.bringsBack(next.Project, rollback) {
+		r := o.Revisions[rollback]
 		warnings = append(warnings, fmt.Sprintf("this deploy undoes the %s by %s", r.Reason, o.author(r)))
 	}
 	for _, s := range next.App.Services {
 		selected := next.Selected == nil || slices.Contains(next.Selected, s.Name)
-		if r, undone := o.undoneScale(s); undone && selected {
+		count := o.replicasOf(s.Name)
+		if selected && count.isUndoneBy(s.Replicas) {
 			warnings = append(warnings, fmt.Sprintf("this deploy undoes the scale of %s to %d by %s: the file has %d",
-				s.Name, r.Service(s.Name).Replicas, o.author(r), s.Replicas))
+				s.Name, count.current, o.author(*count.scale), s.Replicas))
 		}
 	}
 	return warnings
@@ -42,24 +69,27 @@ func (o Overrides) author(r workload.App) string {
 	return Author(keptproject.ProjectChange{By: r.By, At: r.CreatedAt}, o.Zone)
 }
 
-// activeRollback returns the index of the latest rollback, or -1 if there is none or a deploy has followed it.
-func (o Overrides) activeRollback() int {
+// activeRollback returns the index of the latest rollback, unless a deploy has followed it.
+func (o Overrides) activeRollback() (index int, isActive bool) {
 	for i, r := range o.Revisions {
-		switch {
-		case r.Failed:
-		case isRollback(r):
-			return i
-		case isDeploy(r):
-			return -1
+		if r.Failed {
+			continue
+		}
+		if isRollback(r) {
+			return i, true
+		}
+		if isDeploy(r) {
+			break
 		}
 	}
-	return -1
+	return 0, false
 }
 
 // bringsBack reports whether next has a part of what the rollback at an index has undone. If the projects do not show
 // what that was, as with a new image under the same tag, any change may be it.
 func (o Overrides) bringsBack(next *keptproject.Project, rollback int) bool {
-	if next == nil || rollback+1 == len(o.Revisions) {
+	undoneIsKept := rollback+1 < len(o.Revisions)
+	if next == nil || !undoneIsKept {
 		return o.Changes()
 	}
 	restored := o.Project(o.Revisions[rollback].Revision)
@@ -79,51 +109,85 @@ func (o Overrides) bringsBack(next *keptproject.Project, rollback int) bool {
 // repeatsEdit reports whether next has a line that the edit from before to after has added. If the edit has only deleted
 // lines, it reports whether next lacks one of them too.
 func repeatsEdit(before, after, next string) bool {
-	beforeLines, afterLines, nextLines := lineSet(before), lineSet(after), lineSet(next)
-	addsLines := false
-	for line := range afterLines {
-		if !beforeLines[line] && nextLines[line] {
-			return true
-		}
-		addsLines = addsLines || !beforeLines[line]
+	added := linesOnlyIn(after, before)
+	deleted := linesOnlyIn(before, after)
+	nextLines := lineSet(next)
+	has := func(line string) bool { return nextLines[line] }
+	lacks := func(line string) bool { return !nextLines[line] }
+	switch {
+	case len(added) > 0:
+		return slices.ContainsFunc(added, has)
+	case len(deleted) > 0:
+		return slices.ContainsFunc(deleted, lacks)
 	}
-	for line := range beforeLines {
-		if !addsLines && !afterLines[line] && !nextLines[line] {
-			return true
+	return next == after // the edit has only moved or indented lines
+}
+
+// linesOnlyIn returns the lines of text that other lacks.
+func linesOnlyIn(text, other string) (lines []string) {
+	others := lineSet(other)
+	for line := range lineSet(text) {
+		if !others[line] {
+			lines = append(lines, line)
 		}
 	}
-	return next == after
+	return lines
 }
 
 func lineSet(text string) map[string]bool {
 	lines := map[string]bool{}
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line != "" {
+		line = strings.TrimSpace(line)
+		if line != "" {
 			lines[line] = true
 		}
 	}
 	return lines
 }
 
-// undoneScale returns the scale that has given a service its replicas, if next has the number from before. A file with
-// a third number was edited on purpose.
-func (o Overrides) undoneScale(next workload.Service) (scale workload.App, undone bool) {
-	const unknown = -1
-	current, inFile := unknown, unknown
+// unknownCount is a number of replicas that the kept revisions do not show.
+const unknownCount = -1
+
+// replicas describes how a service got its number of replicas.
+type replicas struct {
+	// current is that number, and inFile the one from before any scale.
+	current, inFile int
+	// scale is the revision that has set current, or nil if that was no scale.
+	scale *workload.App
+}
+
+// replicasOf follows the replicas of a service through the revisions.
+func (o Overrides) replicasOf(service string) replicas {
+	unknown := replicas{current: unknownCount, inFile: unknownCount}
+	count := unknown
 	for _, r := range slices.Backward(o.Revisions) {
-		// The oldest revision that is kept may itself be a scale. The file's number is then unknown.
-		s := r.Service(next.Name)
-		switch {
-		case r.Failed:
-		case s == nil:
-			current, inFile, scale = unknown, unknown, workload.App{}
-		case s.Replicas == current:
-		case isScale(r) && (current != unknown || namesService(r, next.Name)):
-			current, scale = s.Replicas, r
-		default:
-			current, inFile, scale = s.Replicas, s.Replicas, workload.App{}
+		if r.Failed {
+			continue
+		}
+		s := r.Service(service)
+		if s == nil {
+			count = unknown
+			continue
+		}
+		if s.Replicas == count.current {
+			continue
+		}
+		// The oldest revision that is kept may be a scale of any service. Only its reason then tells which.
+		isFirst := count.current == unknownCount
+		scalesService := isScale(r) && (!isFirst || namesService(r, service))
+		if scalesService {
+			count.current = s.Replicas
+			count.scale = &r
+		} else {
+			count = replicas{current: s.Replicas, inFile: s.Replicas}
 		}
 	}
-	isUnedited := next.Replicas == inFile || inFile == unknown
-	return scale, scale.Revision != 0 && isUnedited && next.Replicas != current
+	return count
+}
+
+// isUndoneBy reports whether a file with the number from before a scale replaces that scale. A file with a third number
+// was edited on purpose.
+func (r replicas) isUndoneBy(inNextFile int) bool {
+	isUnedited := inNextFile == r.inFile || r.inFile == unknownCount
+	return r.scale != nil && isUnedited && inNextFile != r.current
 }

@@ -633,7 +633,7 @@ paths:
       x-permission: apps:read
   /api/v1/apps/{app}/rules/{service}/{name}/run:
     post:
-      description: Performs a rule's action now, regardless of its trigger, and waits for the result. A run that fails is a successful response with an error field.
+      description: Performs a rule's action now, regardless of its trigger, and waits for the result. A run that fails is a successful response with an error field. The run continues if the caller disconnects.
       operationId: runRule
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
@@ -789,6 +789,7 @@ paths:
         - {description: '`overwrite` and `keep` make that choice for single files or directories, relative to the Compose file.', in: query, name: overwrite, schema: {items: {type: string}, type: array}}
         - {in: query, name: keep, schema: {items: {type: string}, type: array}}
         - {description: '`remove` selects where the files that the repository no longer has are removed. "." selects all. Later commits remove none.', in: query, name: remove, schema: {items: {type: string}, type: array}}
+        - {description: '`undo` allows the deploy to undo a rollback or a scale. A later commit that would do so is refused.', in: query, name: undo, schema: {type: boolean}}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/Source'}}}
         required: true
@@ -1319,6 +1320,7 @@ paths:
         - {in: query, name: delete, schema: {items: {type: string}, type: array}}
         - {description: '`conflicts` is "overwrite" or "keep", for files that have changed in both the project and a writable path.', in: query, name: conflicts, schema: {type: string}}
         - {description: '`remove_files` selects where the files that the project no longer has are moved to an old copy.', in: query, name: remove_files, schema: {items: {type: string}, type: array}}
+        - {description: '`undo` allows the deploy to undo a rollback or a scale.', in: query, name: undo, schema: {type: boolean}}
       requestBody:
         content: {multipart/form-data: {schema: {additionalProperties: {type: string}, description: 'Each field is named after the relative path of a file. The field `:env` holds variables that override .env.', type: object}}}
         required: true
@@ -5511,6 +5513,7 @@ components:
         deployment: {$ref: '#/components/schemas/Deployment'}
         notes: {description: '`notes` holds the notes that `piccolo deploy` would print. The masters'' own notes are in `deployment`.', items: {type: string}, type: array}
         removable: {description: '`removable` lists the paths at which a node keeps files that the project no longer has, as values for remove_files.', items: {type: string}, type: array}
+        undone: {description: '`undone` repeats the warnings about rollbacks and scales that the deploy undoes. They need the parameter undo.', items: {type: string}, type: array}
         warnings: {description: '`warnings` repeats the notes of both lists that need the user''s attention.', items: {type: string}, type: array}
       required: [app, notes, deployment]
       type: object

@@ -40,6 +40,8 @@ type uploadQuery struct {
 	Conflicts string `query:"conflicts"`
 	// RemoveFiles selects where the files that the project no longer has are moved to an old copy.
 	RemoveFiles []string `query:"remove_files"`
+	// Undo allows the deploy to undo a rollback or a scale.
+	Undo bool `query:"undo"`
 }
 
 // deployUpload is the equivalent of `piccolo deploy` for a browser. The upload has at most 4 MiB in 500 files. No other
@@ -61,38 +63,36 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	if err := deliveries.Plan(c.Context(), &read.Result); err != nil {
 		return err
 	}
-	var revisions []workload.App // as they are before the deploy
-	if q.Project == "" && q.IfRevision == 0 {
-		revisions, _ = api.ListRevisions.Run(c.Context(), h.opts.Service.Router, c.principal, read.App.Name)
+	undone, err := h.undoneBy(c, read)
+	if err != nil {
+		return err
 	}
-	request := api.DeployRequest{Name: read.App.Name, App: read.App, DryRun: true, IfRevision: q.IfRevision}
-	if q.IfRevision != 0 && !q.DryRun && len(read.Files) > 0 { // an outdated edit must not change shared files
+	lacksConsent := len(undone) > 0 && !q.Undo && !q.DryRun
+	// An outdated edit must not change shared files, and its author must learn of that first.
+	if q.IfRevision != 0 && !q.DryRun && (len(read.Files) > 0 || lacksConsent) {
+		request := api.DeployRequest{Name: read.App.Name, App: read.App, DryRun: true, IfRevision: q.IfRevision}
 		if _, err := api.DeployApp.Run(c.Context(), h.opts.Service.Router, c.principal, request); err != nil {
 			return err
 		}
 	}
-	app, changes, err := deploy.PutFiles(c.Context(), func(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
-		return h.opts.Service.PutFile(ctx, c.principal, kind, api.FileRequest{Name: name, DryRun: q.DryRun, File: in})
-	}, read.App, read.Files)
+	if lacksConsent {
+		return deploy.RefuseUndoing(undone, "show the plan again and deploy it, or add the parameter undo=true")
+	}
+
+	request, changes, err := h.putFiles(c, read, q.DryRun)
 	if err == nil && !q.DryRun {
 		err = deliveries.Send(c.Context())
 	}
 	if err != nil {
 		return err
 	}
-	out := api.UploadDeployment{App: app.Name}
-	request.App = app
-	request.DryRun = q.DryRun
+	request.IfRevision = q.IfRevision
 	request.App.Original = read.Text
 	if read.Project != nil {
 		read.Project.Changed.Console = true
 		request.App.Project = read.Project
 	}
-	if q.DryRun {
-		for _, f := range changes {
-			request.Changes = append(request.Changes, f.What)
-		}
-	}
+	out := api.UploadDeployment{App: request.Name, Undone: undone}
 	out.Deployment, err = api.DeployApp.Run(c.Context(), h.opts.Service.Router, c.principal, request)
 	if q.DryRun && err == nil {
 		err = h.compareWithRunning(c, q, &read)
@@ -100,9 +100,23 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	if q.DryRun {
 		read.describeFiles(&out, deliveries, changes)
 	}
-	overridden := h.overrides(c, revisions, out.Deployment.Changed).Undone(read.Result)
-	read.addNotes(&out, slices.Concat(read.undone(q), overridden, deliveries.Warnings))
+	read.addNotes(&out, slices.Concat(read.replacedEdits(q), undone, deliveries.Warnings))
 	return answer(c, out, err)
+}
+
+// putFiles stores the secrets and configs of an upload, unless dryRun is set. It returns the request that deploys them.
+func (h *Handler) putFiles(c call, read parsedUpload, dryRun bool) (api.DeployRequest, []deploy.FileChange, error) {
+	put := func(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
+		return h.opts.Service.PutFile(ctx, c.principal, kind, api.FileRequest{Name: name, DryRun: dryRun, File: in})
+	}
+	app, changes, err := deploy.PutFiles(c.Context(), put, read.App, read.Files)
+	request := api.DeployRequest{Name: app.Name, App: app, DryRun: dryRun}
+	if dryRun {
+		for _, f := range changes {
+			request.Changes = append(request.Changes, f.What)
+		}
+	}
+	return request, changes, err
 }
 
 // readUpload parses the upload. It checks the size and content type before reading the body.

@@ -8,9 +8,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
-	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
-	"piccolo.io/piccolo/node/workload/keptproject"
 	"piccolo.io/piccolo/node/workload/tree"
 	"piccolo.io/piccolo/topology"
 )
@@ -71,26 +69,28 @@ func (h *Handler) compareWithRunning(c call, q uploadQuery, read *parsedUpload) 
 	return err
 }
 
-// undone returns the warnings about changes that a folder, which is not based on the kept project, undoes.
-func (u parsedUpload) undone(q uploadQuery) []string {
+// replacedEdits returns the warnings about changes that a folder, which is not based on the kept project, undoes. They
+// need no consent, because the caller's own earlier upload looks like an edit in the console.
+func (u parsedUpload) replacedEdits(q uploadQuery) []string {
 	if q.Project != "" || q.IfRevision != 0 {
 		return nil
 	}
 	return u.kept.Undone(u.Project, deploy.Baseline{}, time.UTC)
 }
 
-// overrides returns the rollbacks and scales among an app's revisions. changed means that the deploy changes the app.
-func (h *Handler) overrides(c call, revisions []workload.App, changed bool) deploy.Overrides {
-	return deploy.Overrides{
-		Revisions: revisions,
-		Project: func(revision int) *keptproject.Project {
-			query := api.AppConfigQuery{App: revisions[0].Name, Revision: revision}
-			kept, _ := deploy.GetProject.Run(c.Context(), h.opts.Service.Router, c.principal, query) // zero on error
-			return kept.Project
-		},
-		Changes: func() bool { return changed },
-		Zone:    time.UTC,
+// undoneBy returns a sentence for each rollback or scale that a deploy of the upload undoes.
+func (h *Handler) undoneBy(c call, read parsedUpload) ([]string, error) {
+	router := h.opts.Service.Router
+	changesApp := func() bool {
+		request, _, err := h.putFiles(c, read, true)
+		if err != nil { // the deploy itself reports it
+			return false
+		}
+		d, _ := api.DeployApp.Run(c.Context(), router, c.principal, request) // likewise
+		return d.Changed
 	}
+	overrides, err := deploy.OverridesOn(c.Context(), router, c.principal, read.App.Name, changesApp)
+	return overrides.Undone(read.Result), err
 }
 
 // describeFiles adds the changed files, with their lines, to the result of a dry run.

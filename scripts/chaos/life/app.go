@@ -63,6 +63,8 @@ type app struct {
 	history []revision
 	// noteMayBeRestored means that the data was restored, so that the delivery of the note may need consent.
 	noteMayBeRestored bool
+	// overridden means that a rollback or a scale has followed the last deploy. A commit may not undo it.
+	overridden bool
 	// hasHostPath means that an earlier release has deployed ./data, possibly as a path that depends on the directory.
 	hasHostPath bool
 	// mayAlert excuses the alerts about a failed update.
@@ -175,7 +177,12 @@ func (a *app) deploy(f file) {
 	a.isRunning()
 }
 
-func (a *app) deployed(f file) { a.want.file, a.want.secret, a.want.replicas = f, a.secret, 1 }
+func (a *app) deployed(f file) {
+	a.want.file = f
+	a.want.secret = a.secret
+	a.want.replicas = 1
+	a.overridden = false
+}
 
 // run types a command that can safely be repeated. Sometimes the operator of another app or of this one tries it first,
 // or the user interrupts it and types it again at once.

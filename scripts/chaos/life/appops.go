@@ -39,7 +39,7 @@ var appOperations = []appOperation{
 		a.piccolo("%s --detach", a.save(a.edited()))
 		a.deploy(a.edited())
 	}, true},
-	{"commit", 4, func(a *app) bool { return a.Git }, func(a *app) {
+	{"commit", 4, func(a *app) bool { return a.Git && !a.overridden }, func(a *app) {
 		f, before := a.edited(), a.atRest(0).Revision
 		a.save(f)
 		a.run("rule run %s/sync", a.name).expect(0)
@@ -68,6 +68,7 @@ var appOperations = []appOperation{
 	{"scale", 3, func(a *app) bool { return !a.Autoscale }, func(a *app) {
 		a.want.replicas = 1 + (a.want.replicas+a.random.IntN(2))%3
 		a.run("app scale %s web=%d", a.name, a.want.replicas).expect(0)
+		a.overridden = true
 	}, true},
 	{"restart", 1, nil, func(a *app) { a.run("app restart %s", a.name).expect(0) }, true},
 	{"stop and start", 3, nil, func(a *app) {
@@ -204,6 +205,7 @@ func (a *app) rollBack() {
 		return
 	}
 	r.expect(0)
+	a.overridden = true
 	replaces := a.want.secret != to.secret
 	a.want = to.version
 	if replaces {

@@ -66,6 +66,7 @@ func (a *Commands) deployFrom(c *ucli.Context, conn *client.HTTP, files []string
 		Overwrite: choices.Paths.Overwrite,
 		Keep:      choices.Paths.Keep,
 		Remove:    choices.Paths.Remove,
+		Undo:      c.Bool("yes"),
 		Source: workload.Source{
 			URL: c.String("from"), Path: c.String("path"), Secret: c.String("secret"),
 			Every: topology.Duration(c.Duration("every")), Trusted: c.Bool("trusted"), Exec: c.Bool("exec"),

@@ -59,6 +59,8 @@ type Request struct {
 	// Remove selects where the files that the repository no longer has are removed. "." selects all. Later
 	// commits remove none.
 	Remove []string `query:"remove"`
+	// Undo allows the deploy to undo a rollback or a scale. A later commit that would do so is refused.
+	Undo bool `query:"undo"`
 }
 
 // Follow deploys an app from the archive of a Git repository. From then on, the rule APP/sync deploys each change,
@@ -169,6 +171,7 @@ func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api
 			c.App.Services[i].Spec.PullPolicy = workload.PullAlways
 		}
 	}
+	c.mayUndo = r.Undo
 	app, err := s.prepare(ctx, p, c, deploy.Choices{
 		Conflicts: r.Conflicts,
 		Paths:     tree.Choices{Overwrite: r.Overwrite, Keep: r.Keep, Remove: r.Remove},
@@ -176,7 +179,7 @@ func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api
 	if err != nil {
 		return d, err
 	}
-	notes := append(deploy.Notes(c.Warnings, ""), c.undelivered...)
+	notes := slices.Concat(deploy.Notes(c.Warnings, ""), c.undone, c.undelivered)
 	// Such as for an external secret.
 	if _, err := s.h.Cluster.Deployable(ctx, committer(r.App, from), app); err != nil {
 		notes = append(notes, "this deploy uses your rights, "+
@@ -259,6 +262,9 @@ type commit struct {
 	digest, reason, etag string
 	// undelivered has the warnings about edits that do not reach the nodes.
 	undelivered []string
+	// undone has the warnings about the rollbacks and scales that the commit undoes, and mayUndo is the consent to that.
+	undone  []string
+	mayUndo bool
 }
 
 // failed adds the commit to the message of an error.
@@ -423,6 +429,9 @@ func (s *syncer) prepare(
 		return c.App, err
 	}
 	c.undelivered = deliveries.Warnings
+	if err := s.checkUndoing(ctx, p, c); err != nil {
+		return c.App, err
+	}
 	if err := s.try(ctx, p, c); err != nil {
 		return c.App, err
 	}

@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/editor"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/feature/rules/action"
 	"piccolo.io/piccolo/node/feature/volume"
@@ -68,6 +69,7 @@ func start(t *testing.T) *repository {
 		self, _ := os.Executable()
 		h.Uploads = deploy.NewReader([]string{self, "read-upload"}, t.TempDir())
 		volume.Serve(h)
+		editor.Serve(h)
 		serve(h, &r.table, server.Client().Transport)
 	})
 	for _, name := range []string{"token", "granted", "other"} {
@@ -120,6 +122,8 @@ func TestSyncDeploysOnlyValidCommits(t *testing.T) {
 	_, err = api.RollBackApp.Call(ctx, r.As(auth.RoleOperator), api.RollbackRequest{App: "shop", Revision: 1})
 	r.Must(err)
 	r.sync("", 3)
+	_, err = Follow.Call(ctx, r.As(auth.RoleAdmin), Request{App: "shop", Source: r.source, Undo: true})
+	r.Must(err)
 
 	for keys, want := range map[string]string{
 		"privileged: true":                "host access",
@@ -131,15 +135,15 @@ func TestSyncDeploysOnlyValidCommits(t *testing.T) {
 		"ports: [":                        "compose.yaml",
 	} {
 		r.commit(keys, "3")
-		r.sync(want, 3)
+		r.sync(want, 4)
 	}
 
 	r.commit(keys, "version https://git-lfs.github.com/spec/v1\noid sha256:0\nsize 9\n")
-	r.sync("stored in Git LFS", 3)
+	r.sync("stored in Git LFS", 4)
 
 	configs := len(r.Master.Apps().Files(workload.KindConfig))
 	r.commit("secrets: [other], volumes: ['./conf/a:/a:ro']", "refused")
-	r.sync("secret other was not deployed with", 3)
+	r.sync("secret other was not deployed with", 4)
 	if got := len(r.Master.Apps().Files(workload.KindConfig)); got != configs {
 		t.Errorf("got %d configs after a refused commit, want %d", got, configs)
 	}
@@ -147,12 +151,12 @@ func TestSyncDeploysOnlyValidCommits(t *testing.T) {
 	r.commit(keys, "4")
 	_, err = api.StopApp.Call(ctx, r.As(auth.RoleOperator), api.StopRequest{App: "shop"})
 	r.Must(err)
-	r.sync("", 3)
+	r.sync("", 4)
 	_, err = api.StartApp.Call(ctx, r.As(auth.RoleOperator), api.StartRequest{App: "shop"})
 	r.Must(err)
 	_, err = api.StopApp.Call(ctx, r.As(auth.RoleOperator), api.StopRequest{App: "shop", Services: []string{"web"}})
 	r.Must(err)
-	r.sync("revision 4", 4)
+	r.sync("revision 5", 5)
 	if record, _, _ := r.Master.Apps().Rollout("shop"); !record.Stops("web") {
 		t.Error("a commit started a stopped service")
 	}
@@ -271,6 +275,41 @@ func TestFetchedProjectDoesNotUndoRollback(t *testing.T) {
 	r.sync("", 3)
 	commit("3")
 	r.sync("revision 4", 4)
+}
+
+func TestCommitNeedsConsentToUndoARollbackOrAScale(t *testing.T) {
+	r, ctx := start(t), t.Context()
+	operator := r.As(auth.RoleOperator)
+	commit := func(keys ...string) {
+		file := "services:\n  web:\n    image: localhost/web:1\n    " + strings.Join(keys, "\n    ")
+		content := tarOf(t, "ops/shop/compose.yaml", file)
+		r.content.Store(&content)
+	}
+	commit("user: one")
+	_, err := r.follow(auth.RoleAdmin)
+	r.Must(err)
+	commit("user: broken")
+	r.sync("revision 2", 2)
+	_, err = api.RollBackApp.Call(ctx, operator, api.RollbackRequest{App: "shop", Revision: 1})
+	r.Must(err)
+
+	commit("user: broken", "hostname: unrelated")
+	r.sync("undoes the rollback to 1", 3)
+	_, err = r.follow(auth.RoleAdmin)
+	r.WantError(err, api.KindConflict, "undoes the rollback to 1")
+	d, err := Follow.Call(ctx, r.As(auth.RoleAdmin), Request{App: "shop", Source: r.source, Undo: true})
+	if r.Must(err); d.Revision != 4 || !strings.Contains(fmt.Sprint(d.Notes), "undoes the rollback to 1") {
+		t.Errorf("got revision %d with the notes %q, want revision 4 with a warning", d.Revision, d.Notes)
+	}
+	commit("user: broken", "hostname: next")
+	r.sync("revision 5", 5)
+
+	_, err = api.ScaleApp.Call(ctx, operator, api.ScaleRequest{App: "shop", Replicas: map[string]int{"web": 2}})
+	r.Must(err)
+	commit("user: fixed")
+	r.sync("undoes the scale of web to 2", 6)
+	commit("user: fixed", "scale: 2")
+	r.sync("revision 7", 7)
 }
 
 func TestSecretOfASourceStaysReserved(t *testing.T) {

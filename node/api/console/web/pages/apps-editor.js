@@ -5,7 +5,7 @@ import { Code } from '../code.js';
 import { useLoad, useSession } from '../state.js';
 import { Field, html, link, Loading, Problem, useMemo, useRef, useState } from '../ui.js';
 import { appPath } from './apps-changes.js';
-import { addChoices, Review } from './apps-plan.js';
+import { addChoices, Review, reviewedChoices } from './apps-plan.js';
 
 const origins = {
   own: 'Your file, as you deployed it.',
@@ -152,7 +152,7 @@ export function Editor({ app, revision, file, onDone }) {
   };
   const deploy = () => {
     setOutcome({ ...outcome, busy: true });
-    upload(outcome.reviewed, outcome.choices, false).then((answer) => {
+    upload(outcome.reviewed, reviewedChoices(outcome), false).then((answer) => {
       drafts.delete(owner);
       onDone({ warnings: answer.warnings });
       if (!form.current) return; // the user has left the editor

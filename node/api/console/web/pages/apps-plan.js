@@ -80,8 +80,12 @@ function notesOf({ notes, warnings, deployment }) {
   return [...all].filter((note) => !warnings?.includes(note));
 }
 
-// addChoices adds the user's decisions about writable files to the query of an upload, and returns the query.
-export function addChoices(query, { conflicts, remove = [] } = {}) {
+// reviewedChoices returns the choices for deploying a plan. It may undo changes only if the plan has said so.
+export const reviewedChoices = ({ plan, choices }) => ({ ...choices, undo: plan.undone?.length > 0 });
+
+// addChoices adds the user's decisions to the query of an upload, and returns the query.
+export function addChoices(query, { conflicts, remove = [], undo } = {}) {
+  if (undo) query.set('undo', 'true');
   if (conflicts) query.set('conflicts', conflicts);
   for (const path of remove) query.append('remove_files', path);
   return query;

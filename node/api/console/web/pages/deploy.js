@@ -4,7 +4,7 @@ import { drafts } from '../boot.js';
 import { Code } from '../code.js';
 import { useSession } from '../state.js';
 import { count, Field, html, link, Page, size, Time, useEffect, useLayoutEffect, useRef, useState, useStyle } from '../ui.js';
-import { addChoices, Review } from './apps-plan.js';
+import { addChoices, Review, reviewedChoices } from './apps-plan.js';
 import { checkSize, chosen, defaultName, dropped, quotedLines, readProject } from './deploy-files.js';
 
 const EXAMPLE = 'services:\n  web:\n    image: nginx\n    ports: ["8080:80"]';
@@ -67,7 +67,7 @@ function useDeploy({ upload_limit: limit, user, role }) {
       return tryOut(next);
     }),
     deploy: () => step({ ...outcome, busy: true }, async (current) => {
-      const answer = await upload(input, limit, false, outcome.choices);
+      const answer = await upload(input, limit, false, reviewedChoices(outcome));
       drafts.delete(owner);
       if (current()) {
         history.pushState({ warnings: answer.warnings }, '', link('apps', answer.app));
