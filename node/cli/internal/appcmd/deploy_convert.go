@@ -17,8 +17,9 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
-// restartTime limits the request that starts the services again after a conversion has failed.
-const restartTime = 10 * time.Second
+// startAgainTimeout is the deadline of the request that starts the services after a conversion has failed. That request
+// ignores Ctrl-C, so without a deadline an unreachable master would keep an interrupted command from exiting.
+const startAgainTimeout = 10 * time.Second
 
 // convertAndDeploy is deployProject for a project whose host paths must be copied first. The services that use them stay
 // stopped from the copy until the deploy, so that the copy has their last write.
@@ -135,7 +136,7 @@ func runningUsers(ctx context.Context, conn *client.HTTP, read compose.Result) (
 
 // startAgain starts the services that a failed conversion has stopped, even if the user has interrupted it.
 func (a *Commands) startAgain(ctx context.Context, conn *client.HTTP, app string, services []string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restartTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), startAgainTimeout)
 	defer cancel()
 	if _, err := api.StartApp.Call(ctx, conn, api.StartRequest{App: app, Services: services}); err != nil {
 		a.Notef("Some services may still be stopped. Run `piccolo app start %s`.", display.Sanitize(app))

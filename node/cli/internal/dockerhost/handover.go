@@ -20,7 +20,8 @@ const (
 	// StateDir has the journal. It is not the node's data directory, because the machine may be no node.
 	StateDir    = "/var/lib/piccolo-from-docker"
 	journalFile = "move.json"
-	// lockPoll is the interval at which a process asks for the lock. A blocking call could not be interrupted.
+	// lockPoll is the interval at which a process asks for the lock while another one has it. The only event for its
+	// release is a blocking flock, which neither Ctrl-C nor a deadline can end.
 	lockPoll = 200 * time.Millisecond
 )
 

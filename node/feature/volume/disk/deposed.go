@@ -16,8 +16,9 @@ const StalePrefix = "stale-"
 // maxDeposed limits Contents.Deposed.
 const maxDeposed = 8
 
-// noteDeposed adds the writer of the previous record to Deposed, if the new one may have begun without its last writes.
-func (r *Record) noteDeposed(before Record) {
+// addDeposedWriter adds the writer of the previous record to Deposed, if the new one may have begun without its last
+// writes.
+func (r *Record) addDeposedWriter(before Record) {
 	mayLackWrites := r.Writer != before.Writer && r.Forked != 0 && r.Forked == r.Epoch
 	if mayLackWrites && !slices.Contains(r.Deposed, before.Writer) {
 		r.Deposed = append(slices.Clone(r.Deposed), before.Writer)

@@ -293,7 +293,7 @@ func (s *Service) update(
 		if err = s.h.Fresh(ctx); err == nil { // next also reads nodes and reports
 			after, err = next(before)
 		}
-		after.noteDeposed(before)
+		after.addDeposedWriter(before)
 		*r = after
 		return err
 	}, opts...)
