@@ -5,11 +5,28 @@ package install
 import (
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
+
+// pinnedProject runs on the master that dies. Only db has data.
+const pinnedProject = `name: shop
+services:
+  web:
+    image: localhost/web:1
+    x-piccolo: {pin: board1}
+  db:
+    image: localhost/worker:1
+    volumes: ["rows:/data"]
+    x-piccolo: {pin: board1}
+volumes:
+  rows:
+`
 
 // The dead master is the one that the laptop is logged in to. The first join fails after the old node was removed.
 func TestDeadMasterIsReplacedByOneCommand(t *testing.T) {
@@ -26,6 +43,18 @@ func TestDeadMasterIsReplacedByOneCommand(t *testing.T) {
 	}
 	l.must("install", "--masters", "3", "--label", "room=attic", login(dead), login(l.Board(2)), login(l.Board(3)))
 	l.Eventually(time.Minute, "all masters vote", threeVoters)
+	dead.Load()
+	fresh.Load()
+	l.write("compose.yaml", pinnedProject)
+	l.must("deploy")
+	wantContainers := func(want string) {
+		t.Helper()
+		names := strings.Fields(fresh.Exec("podman", "ps", "--format", `{{index .Labels "`+workload.LabelService+`"}}`))
+		slices.Sort(names)
+		if got := strings.Join(names, " "); got != want {
+			t.Errorf("the new board runs %q when the command ends, want %q", got, want)
+		}
+	}
 	old := l.nodes()[dead.Name]
 	replace := []string{"node", "replace", dead.Name, login(fresh), "--yes"}
 	l.contains(l.run(replace...).Err, "it is alive")
@@ -51,7 +80,16 @@ func TestDeadMasterIsReplacedByOneCommand(t *testing.T) {
 		t.Fatalf("got node %s after the failed join, want none", n.ID)
 	}
 	fresh.Exec("rmdir", origin)
+	waiting := l.run(replace...)
+	if waiting.Code != 4 {
+		t.Errorf("exit code while db waits for its data = %d, want 4", waiting.Code)
+	}
+	l.contains(waiting.Err, "node board1 has been replaced, but", "shop/db", "shop/rows")
+	wantContainers("web")
+
+	l.must("app", "start", "shop", "--empty", "--detach")
 	l.expect(replace, "ready master")
+	wantContainers("db web")
 	l.Eventually(2*time.Minute, "all masters vote again", threeVoters)
 	if got := l.nodes()[dead.Name]; got.IP != fresh.Address() || got.Labels["room"] != "attic" {
 		t.Errorf("got %+v, want the address %s and the label room=attic", got, fresh.Address())
