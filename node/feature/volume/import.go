@@ -73,12 +73,25 @@ func (s *server) importArchive(ctx context.Context, p auth.Principal, r ImportRe
 	err = s.operations.Do(ctx, p, operation.Request{
 		ID: r.ID, Kind: kindImport, App: OfVolume(r.Volume).App, Summary: "import " + r.Volume, Options: plan,
 		Upload: r.From,
-		Plan: func() (any, error) {
-			_, err := s.findStopped(p, r.Volume)
-			return plan, err
-		},
+		Plan:   func() (any, error) { return plan, s.checkImport(ctx, p, plan) },
 	}, &out)
 	return out, err
+}
+
+// checkImport checks a request before its operation is stored. It does not ask the user to stop services for an import
+// that the node would refuse.
+func (s *server) checkImport(ctx context.Context, p auth.Principal, plan importPlan) error {
+	v, err := s.find(p, plan.Volume)
+	if err != nil {
+		return err
+	}
+	n, err := s.nodeOf(v, plan.Node)
+	if err == nil && v.Protection.Copies == nil { // the attempt reports a missing node
+		if err := transfer.On(s.Host, n.ID).CheckOutsideProjects(ctx, v.Place, n.Name); err != nil {
+			return err
+		}
+	}
+	return s.checkStopped(v)
 }
 
 // findStopped is like find, but fails if a service is meant to run with the volume.

@@ -465,6 +465,10 @@ func (m *move) checkNodes(ctx context.Context) (total int64, err error) {
 			return 0, err
 		}
 
+		if err := to.CheckOutsideProjects(ctx, v.Place, m.to.Name); err != nil {
+			return 0, err
+		}
+
 		source, err := from.Stat(ctx, v.Place)
 		if err != nil {
 			return 0, err

@@ -450,7 +450,7 @@ func (x *restore) run(ctx context.Context) (err error) {
 	x.files = x.unpackOn(x.to)
 	defer x.files.close()
 	for _, p := range x.parts {
-		if err := x.checkPathNotShared(x.to.ID, p.Place, x.together...); err != nil && x.As == "" {
+		if err := x.checkReplaceable(ctx, p); err != nil {
 			return err
 		}
 		// A whole archive is authentic only at its end, so it is verified before a container could see its files.
@@ -473,6 +473,17 @@ func (x *restore) run(ctx context.Context) (err error) {
 		return err
 	}
 	return x.replaceVolumes(ctx)
+}
+
+// checkReplaceable returns an error if the restore would replace a host path that others use.
+func (x *restore) checkReplaceable(ctx context.Context, p *restorePart) error {
+	if x.As != "" {
+		return nil
+	}
+	if err := x.checkPathNotShared(x.to.ID, p.Place, x.together...); err != nil {
+		return err
+	}
+	return transfer.On(x.Host, x.to.ID).CheckOutsideProjects(ctx, p.Place, x.to.Name)
 }
 
 // checkNewest refuses to restore missing data of which a node may have a newer version. With All, it skips that data.

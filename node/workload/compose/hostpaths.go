@@ -175,7 +175,7 @@ func (s *service) leave(m workload.Mount, rel string) workload.Mount {
 	}
 	hint := "run `piccolo deploy --convert-paths` once"
 	if s.space.InChildren {
-		hint = "copy your edits to the nodes of the child clusters"
+		hint = "copy your edits to the nodes of the child clusters, or add --convert-paths for the steps that convert it"
 	}
 	if entries, err := os.ReadDir(m.Source); !info.IsDir() || err != nil || len(entries) > 0 {
 		s.warnAlways(written(rel)+" is a host path since an earlier deploy, so deploys do not deliver its edits",

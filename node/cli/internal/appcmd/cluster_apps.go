@@ -41,7 +41,13 @@ func replacesHostPaths(s workload.Service) bool {
 
 // deployToChildren deploys an app to the child clusters.
 func (a *Commands) deployToChildren(c *ucli.Context, conn *client.HTTP, files []string) error {
-	for _, other := range []string{"dry-run", "build", "push", "force-recreate", "wait", "convert-paths"} {
+	if c.IsSet("convert-paths") { // a parent may not read the files of a child's containers
+		return api.Invalidf("flags --clusters and --convert-paths cannot be combined: each child converts its files").
+			WithHint("in every child, run `piccolo deploy --convert-paths` as its own administrator; " +
+				"here, run `piccolo cluster app rm APP`, and deploy with --clusters again; " +
+				"then run `piccolo app rm APP` in every child, which starts this cluster's app on the converted files")
+	}
+	for _, other := range []string{"dry-run", "build", "push", "force-recreate", "wait"} {
 		if c.IsSet(other) {
 			return api.Invalidf("flags --clusters and --%s cannot be combined", other).
 				WithHint("run `piccolo --cluster NAME deploy --%s` for a single cluster", other)

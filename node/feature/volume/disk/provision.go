@@ -339,6 +339,10 @@ func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
 	case v.Stage == Leaving && wantsCopies:
 		v.Stage = Settled
 	case v.Stage == Settled && !wantsCopies:
+		node := transfer.On(p.h, r.Writer)
+		if err := node.CheckOutsideProjects(p.ctx, transfer.PlaceOf(app, d), p.nameOf(r.Writer)); err != nil {
+			return failIfRefused(err, d)
+		}
 		if ok, err := p.prefetched(app, d); !ok {
 			return err
 		}
@@ -420,7 +424,7 @@ func (p *pass) setAside(v Volume, app workload.App, d workload.Data) error {
 		return err
 	}
 	kept, err := transfer.On(p.h, v.Origin).SetAside(p.ctx, transfer.PlaceOf(app, d))
-	if err != nil && api.Classify(err).Kind != api.KindInvalid { // a mount point stays where it is
+	if err != nil && api.Classify(err).Kind != api.KindInvalid { // a mount point or a project's directory stays
 		return err
 	}
 	p.h.Event(workload.Event{

@@ -41,6 +41,8 @@ type job struct {
 	// ID names the staging directory.
 	ID      string  `json:"id,omitempty"`
 	Options Options `json:"options,omitzero"`
+	// OnHostPath is isHostPath of the place that the master has named. The node sets it.
+	OnHostPath bool `json:"on_host_path,omitempty"`
 	// Delivery is set for the jobs on project files.
 	Delivery Delivery `json:"delivery,omitzero"`
 	// Patch is set for the jobs on a patch.

@@ -160,28 +160,6 @@ func TestRollbackConflictsAreThoseThatItWouldMeet(t *testing.T) {
 	}
 }
 
-func TestDirectoryInAUsersProjectIsRenamedOnlyToReplaceIt(t *testing.T) {
-	s := filled(t, "a=1", false)
-	project := filepath.Dir(s.path)
-	must(t, os.WriteFile(filepath.Join(project, "compose.yaml"), nil, 0o644))
-
-	_, err := inProcess().SetAside(t.Context(), Place{Path: s.path})
-	if err == nil || !strings.Contains(err.Error(), "belongs to the project") {
-		t.Errorf("got %v, want a refusal", err)
-	}
-	if got, want := shown(t, project), "compose.yaml= data/ data/a=1"; got != want {
-		t.Errorf("the project has %q, want %q", got, want)
-	}
-
-	// A restore, a move and the removal of copies all import the files.
-	kept, err := inProcess().Import(t.Context(), Place{Path: s.path}, bytes.NewReader(packed(t, "a=2")), Options{})
-	must(t, err)
-	s.want("a=2")
-	if got, want := shown(t, kept), "a=1"; got != want {
-		t.Errorf("the old copy has %q, want %q", got, want)
-	}
-}
-
 func TestDeliveryMergesEditsOrReportsConflicts(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, service, project string

@@ -54,10 +54,9 @@ func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string,
 	if err := checkReplaceable(path); err != nil {
 		return "", err
 	}
-	if j.Do == doSetAside {
-		if err := checkOutsideProjects(path); err != nil {
-			return "", err
-		}
+	replaces := (j.Do == doStage || j.Do == doCommit) && !j.Options.IfMissing
+	if project := j.userProject(path); project != "" && (replaces || j.Do == doSetAside) {
+		return "", errInProject(path, project)
 	}
 	dir := filepath.Dir(path)
 	if j.Do == doStage {

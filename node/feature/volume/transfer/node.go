@@ -147,6 +147,7 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 		return r, err
 	}
 
+	j.OnHostPath = j.Place.isHostPath()
 	volume := j.Place.Volume
 	if j.Do == doRemove && volume != "" { // the replaced contents are in the volume's directory too
 		return r, RemoveVolume(ctx, n.Node, volume)
@@ -170,6 +171,7 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 		r.Usage.Empty = info.Mode&unix.S_IFMT == unix.S_IFDIR && isEmpty(path)
 		r.Usage.Created = created(path)
 		r.Usage.Kept = siblings(path, oldSuffix)
+		r.Usage.Project = j.userProject(path)
 		return r, nil
 	case (j.Do == doSetAside || j.Do == doDiscard) && path == "":
 		return r, nil

@@ -100,7 +100,11 @@ func (j job) stagePatch(ctx context.Context, place, staging string, in io.Reader
 	if err != nil {
 		return err
 	}
+	err = j.checkPatchOutsideProjects(live)
 	live.close()
+	if err != nil {
+		return err
+	}
 
 	if err := stage(ctx, place, staging, in, j.Options); err != nil {
 		return err
@@ -114,6 +118,17 @@ func (j job) stagePatch(ctx context.Context, place, staging string, in io.Reader
 	}
 	p.Suffix = keptName("") + patchedSuffix
 	return json.NewEncoder(out).Encode(p)
+}
+
+// checkPatchOutsideProjects returns an error if the patch would replace a directory of a user's project.
+func (j job) checkPatchOutsideProjects(live descent) error {
+	parentsExist := live.depth == strings.Count(string(j.Patch.Path), "/")
+	info, err := os.Lstat(live.path())
+	replacesDirectory := parentsExist && err == nil && info.IsDir()
+	if project := j.userProject(j.Place.Path); project != "" && replacesDirectory {
+		return errInProject(filepath.Join(j.Place.Path, string(j.Patch.Path)), project)
+	}
+	return nil
 }
 
 // openLive opens the last existing directory of the place on the way to the patch's path.

@@ -88,6 +88,8 @@ type Usage struct {
 	// Kept lists the paths of the contents that deliveries have removed and then of those that imports have replaced,
 	// each oldest first.
 	Kept []string `json:"kept,omitempty"`
+	// Project is the directory of the user's project that the files belong to. Stat does not set it.
+	Project string `json:"project,omitempty"`
 }
 
 // Options configures an import.
