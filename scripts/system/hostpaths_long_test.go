@@ -113,18 +113,22 @@ func TestHostPathsOfAChildAreConverted(t *testing.T) {
 		b.WriteFile("/srv/home/compose.yaml", fmt.Sprintf(app, "."))
 	}
 	c.expectWith(c.hq, fmt.Sprintf(app, "/srv/home"), ok(), "piccolo", "deploy", "-p", "home", "--clusters", "all", "-f", "-")
-	c.prints("cluster app ls", "farm +newest +Running")
+	c.shows(c.hq, "cluster app ls", "farm +newest +Running")
 	run(c.farm, ok(), "echo row >$(root)/data/rows")
+
+	run(c.hq, ok("for the steps that convert it"), "mkdir /srv/other; cp -r ../home /srv/other; cd /srv/other/home; piccolo deploy --clusters all")
+	c.shows(c.hq, "cluster app ls", "farm +newest +Running")
+	run(c.farm, ok(), "grep -x row $(root)/data/rows")
 
 	run(c.hq, fails(2, "each child converts its files"), "piccolo deploy --clusters all --convert-paths")
 	run(c.farm, ok(), "piccolo deploy --convert-paths; echo later >>$(root)/data/rows")
 	run(c.hq, ok(), "piccolo cluster app rm home; piccolo deploy --clusters all")
-	c.prints("cluster app ls", "its own app")
+	c.shows(c.hq, "cluster app ls", "its own app")
 	run(c.farm, ok(), "piccolo app rm home --yes")
-	c.prints("cluster app ls", "farm +newest +Running")
+	c.shows(c.hq, "cluster app ls", "farm +newest +Running")
 
 	run(c.hq, ok(), "echo two >data/note; piccolo deploy --clusters all")
-	c.prints("cluster app ls", "farm +newest +Running")
+	c.shows(c.hq, "cluster app ls", "farm +newest +Running")
 	run(c.farm, ok("^row\nlater\ntwo\n?$"), "cd $(root)/data; cat rows note")
 	run(c.farm, ok("^row\none\n?$"), "cat data/rows data/note")
 }

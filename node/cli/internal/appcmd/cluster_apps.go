@@ -31,6 +31,20 @@ func (a *Commands) pastOfChildren(ctx context.Context, conn *client.HTTP, app st
 	return past, err
 }
 
+// homeInChildren is like home, for an app of child clusters. They have none of this cluster's nodes, so a service gets
+// no pin. It keeps its host paths, even if it is deployed from another directory.
+func (a *Commands) homeInChildren(service string) compose.Home {
+	home := compose.Home{Paths: map[string]string{}}
+	if s := a.inChildren.Service(service); s != nil {
+		for _, m := range s.Spec.Mounts {
+			if m.Type == workload.MountBind && m.HoldsData() {
+				home.Paths[m.Target] = m.Source
+			}
+		}
+	}
+	return home
+}
+
 // replacesHostPaths reports whether a service gets project files that release 1.0 has left to host paths. That release
 // sent only small read-only files.
 func replacesHostPaths(s workload.Service) bool {

@@ -224,6 +224,9 @@ func (a *Commands) readCompose(c *ucli.Context, conn *client.HTTP, files []strin
 		}
 	}
 	o.Keep = func(app, service string) compose.Home {
+		if c.IsSet("clusters") {
+			return a.homeInChildren(service)
+		}
 		home, err := a.home(c.Context, conn, app, service)
 		homeErr = cmp.Or(homeErr, err)
 		return home
