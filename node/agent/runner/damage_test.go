@@ -63,6 +63,9 @@ func TestImageIsNotVerifiedRepeatedly(t *testing.T) {
 				})
 				r.applyPlan(instance("web"))
 				r.after(checkAgain - time.Minute)
+				if r.status("web").State == workload.StateStarting { // the delays are random, so an attempt may be running
+					r.after(time.Second)
+				}
 				if s := r.want("web", workload.StateBackOff, says); looked.Load() != want || s.Failures < 10 {
 					t.Errorf("after %d failures the image was looked at %d times", s.Failures, looked.Load())
 				}
