@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -56,6 +57,8 @@ type cluster struct {
 	t      *testing.T
 	server *server
 	boards map[string]*board // by ID
+	// rejoined is a board that is added while the mirrors read boards.
+	rejoined atomic.Pointer[board]
 	// crashes has capacity 1.
 	crashes chan crash
 }
@@ -68,6 +71,8 @@ type board struct {
 	podman  *podman.Engine
 	fake    *podmantest.Fake
 	volumes string
+	// diskDir is empty until the first boot.
+	diskDir string
 	// daemon is that of the latest boot.
 	daemon *feature.Node
 	// disk is nil while the board is off.
@@ -144,7 +149,8 @@ func (b *board) report(p workload.Plan, r *workload.Report) {
 
 // serveDisk connects one mirror to the plan and the report, as the disk service does.
 func (b *board) serveDisk(n *feature.Node) {
-	changed, dir := make(chan struct{}, 1), filepath.Join(n.DataDir, "disk")
+	b.diskDir = cmp.Or(b.diskDir, filepath.Join(n.DataDir, "disk"))
+	changed, dir := make(chan struct{}, 1), b.diskDir
 	b.c.Must(os.MkdirAll(dir, 0o700))
 	memory, err := os.Create(filepath.Join(n.RunDir, "memory"))
 	b.c.Must(err)
@@ -194,7 +200,7 @@ func (b *board) serveDisk(n *feature.Node) {
 func (b *board) status(ctx context.Context, d *mirror.Disk, dirs []diskserver.Dir) state.Status {
 	r, s := d.Record(), d.Status()
 	for i, l := range s.Links { // on an overloaded machine, a live copy may respond late
-		s.Links[i].Silent = l.Silent && b.c.boards[l.Node].disk.Load() == nil
+		s.Links[i].Silent = l.Silent && b.c.diskOf(l.Node) == nil
 	}
 	switch {
 	case r.Writer != b.ID:
@@ -209,8 +215,16 @@ func (b *board) status(ctx context.Context, d *mirror.Disk, dirs []diskserver.Di
 	return s
 }
 
+// diskOf returns the mirror of a board, or nil while it is off.
+func (c *cluster) diskOf(node string) *mirror.Disk {
+	if b := cmp.Or(c.boards[node], c.rejoined.Load()); b != nil {
+		return b.disk.Load()
+	}
+	return nil
+}
+
 func (b *board) dial(_ context.Context, node string) (net.Conn, error) {
-	peer := b.c.boards[node].disk.Load()
+	peer := b.c.diskOf(node)
 	if peer == nil {
 		return nil, unix.EHOSTDOWN
 	}

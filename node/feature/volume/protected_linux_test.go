@@ -128,6 +128,52 @@ func TestInterruptedProtectedMoveKeepsTheWriter(t *testing.T) {
 	target.wantData(data)
 }
 
+// rejoin removes a lost board, and joins it again with the files of its disk.
+func (c *cluster) rejoin(gone *board) *board {
+	_, err := api.RemoveNode.Call(c.t.Context(), c.As(auth.RoleAdmin), gone.ID)
+	c.Must(err)
+	r := c.awaitDisk("protected again", func(r disk.Record) bool {
+		return len(r.Copies) == 1 && r.Copies[0].Node != gone.ID && r.Copies[0].Current
+	})
+	again := &board{Node: c.Join("cellar"), c: c, podman: gone.podman, fake: gone.fake, volumes: gone.volumes, diskDir: gone.diskDir}
+	c.rejoined.Store(again)
+	again.boot()
+	again.daemon.Report("disks", map[string][]string{"stored": {r.ID}})
+	return again
+}
+
+func TestRejoinedWriterGivesUpAnImageThatHasNoOtherWrites(t *testing.T) {
+	c, first, second := startProtected(t)
+	first.commit(nil)
+	first.Lose()
+	c.awaitState("unprotected", second)
+
+	again := c.rejoin(first)
+	r := c.awaitDisk("without the rejoined board", func(r disk.Record) bool { return r.Retired(again.ID) })
+	runtest.Until(t, "the image is deleted", func() bool { return !c.server.disks.Status(again.ID, r.ID).Usable })
+	c.awaitState("protected", second)
+	c.wantUnsaved()
+}
+
+func TestWritesOfARejoinedWriterRaiseAnAlert(t *testing.T) {
+	c, first, second := startProtected(t)
+	second.Lose()
+	c.awaitState("unprotected", first)
+	first.commit(nil)
+	first.Lose()
+	second.boot()
+	takeover := TakeoverRequest{Volume: ref, Node: second.Name}
+	runtest.Eventually(t, "the takeover", func() string {
+		if _, err := TakeOver.Call(t.Context(), c.As(auth.RoleAdmin), takeover); err != nil {
+			return err.Error()
+		}
+		return ""
+	})
+	c.awaitState("unprotected", second)
+
+	c.wantUnsaved(c.rejoin(first).Name)
+}
+
 func TestRemovedAppKeepsItsCopies(t *testing.T) {
 	c, _, gone := startProtected(t)
 	_, err := api.RemoveApp.Call(t.Context(), c.As(auth.RoleAdmin), "shop")

@@ -20,8 +20,14 @@ const maxDeposed = 8
 // writes.
 func (r *Record) addDeposedWriter(before Record) {
 	mayLackWrites := r.Writer != before.Writer && r.Forked != 0 && r.Forked == r.Epoch
-	if mayLackWrites && !slices.Contains(r.Deposed, before.Writer) {
-		r.Deposed = append(slices.Clone(r.Deposed), before.Writer)
+	if mayLackWrites {
+		r.addDeposed(before.Writer)
+	}
+}
+
+func (r *Record) addDeposed(node string) {
+	if !slices.Contains(r.Deposed, node) {
+		r.Deposed = append(slices.Clone(r.Deposed), node)
 		r.Deposed = r.Deposed[max(0, len(r.Deposed)-maxDeposed):]
 	}
 }

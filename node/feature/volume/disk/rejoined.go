@@ -5,6 +5,7 @@ import (
 
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/topology"
 )
 
 // hasNeededFiles reports whether a node that the record does not name has files of a disk that may need them.
@@ -17,6 +18,28 @@ func (s *Service) hasNeededFiles(r Record, node string) bool {
 	}
 	writer, err := s.h.Cluster.Node(r.Writer)
 	return err != nil || writer.Lost() || s.Status(r.Writer, r.ID).Failed || !r.Verified(s.clusterEpoch())
+}
+
+// withRejoined makes a copy of each node that has joined again with files of a disk that is in service. The node then
+// does what any returning one does: it keeps the writes that the disk lacks as a stale snapshot, or gives up its image.
+func (s *Service) withRejoined(r Record, f state.Facts) Record {
+	writer := f.Nodes[r.Writer]
+	inService := r.Phase == state.Serving && !writer.Lost && writer.Status.Mounted && !writer.Status.Failed
+	isChanging := r.Target != "" || r.Successor != "" || r.Restore != ""
+	if !r.Verified(f.Cluster) || !inService || isChanging {
+		return r
+	}
+	for _, n := range s.h.Cluster.Nodes() {
+		isNamed := slices.Contains(r.Nodes(), n.ID) || slices.Contains(r.Former, n.ID)
+		if isNamed || n.Status != topology.StatusReady {
+			continue
+		}
+		if rep, _ := feature.Reported[report](s.h, n.ID, name); slices.Contains(rep.Stored, r.ID) {
+			r.Record = r.Record.Edit(func(r *state.Record) { r.Readmit(n.ID) })
+			r.addDeposed(n.ID)
+		}
+	}
+	return r
 }
 
 // canTakeOver is state.MayTakeOver, extended to the nodes that the record does not name.

@@ -201,6 +201,7 @@ func (s *Service) stepDisks(ctx context.Context, w records.Writer) (again time.D
 func (s *Service) step(r Record, f state.Facts) (_ Record, wait time.Duration) {
 	writer := f.Nodes[r.Writer].Status
 	r = s.withNewestContents(r)
+	r = s.withRejoined(r, f)
 	r.Record, wait = state.Step(r.Record, f)
 	if r.Phase == state.Creating || !r.Verified(f.Cluster) {
 		return r, wait

@@ -114,6 +114,12 @@ func (r *Record) CancelMove(added bool) {
 	r.Target = ""
 }
 
+// Readmit makes a copy of a node that has files of the disk, although the record does not name it. If the disk then has
+// too many, that copy is the first to be retired. It is for use inside Edit.
+func (r *Record) Readmit(node string) {
+	r.Copies = slices.Insert(r.Copies, 0, Copy{Node: node, Released: r.Version})
+}
+
 // reinstate keeps a former copy from deleting its files.
 func (r *Record) reinstate(node string) {
 	r.Former = slices.DeleteFunc(r.Former, func(id string) bool { return id == node })
