@@ -89,6 +89,11 @@ docker run -d --name load --restart always --network host -v /root/acknowledged:
 sync -f /.lab/system
 `
 
+// shareDockersLayers moves Docker's data directory off the board's overlay, where each container would be a full copy
+// of its image.
+const shareDockersLayers = `mkdir -p /etc/docker; echo '{"data-root": "/.lab/system/docker"}' >/etc/docker/daemon.json
+systemctl reset-failed; systemctl restart docker`
+
 // photoFiles describes the files of the service web, as its container sees them.
 const photoFiles = `cd /; find var/www/html m/* \( -type d -printf '%p %U:%G %m %T@\n' \) -o -printf '%p %y %U:%G %m %n %s %T@ %l\n' | sort
 find var/www/html m/* -type f ! -name holes -exec md5sum {} + | sort; find var/www/html m/* -name holes -printf '%p %k\n' | sort`
@@ -209,7 +214,7 @@ func (h dockerHost) runNUTsCommand() {
 }
 
 // TestFromDocker makes a Docker host the master of a cluster, and moves its projects while PostgreSQL is under load. It
-// then switches the cluster off and on.
+// then switches the cluster off and on, and exports the projects to Docker again.
 func TestFromDocker(t *testing.T) {
 	entrypoint, scriptErr := os.ReadFile("../../testdata/iot/db.sh")
 	image, imageErr := exec.Command("../lab/images", "real").Output()
@@ -223,6 +228,7 @@ func TestFromDocker(t *testing.T) {
 		b.Exec("sh", "-c", "systemctl is-system-running --wait >/dev/null || :")
 		l.pipe(os.Getenv(programVariable), b, "cat >/usr/local/bin/piccolo; chmod +x /usr/local/bin/piccolo")
 	}
+	host.Exec("sh", "-ec", shareDockersLayers)
 	l.pipe(strings.TrimSpace(string(image)), host.Board, "docker load")
 	if o := host.do(dockerProjects, string(entrypoint)); o.Code != 0 {
 		t.Fatal("cannot start the projects in Docker")
@@ -299,7 +305,7 @@ func TestFromDocker(t *testing.T) {
 		host.want(0, "docker exec photos-web-1 sh -c 'echo late >/var/www/html/late'")
 		host.holdMove("photos", "web")
 		staged := other.Exec("sh", "-c", strings.Replace(inodes, "%s", "/srv/piccolo-apps/photos/library.piccolo-new-*", 1))
-		host.want(0, `for dir in photos/library /srv/albums /var/lib/docker/volumes/photo{s_thumbs,-tags}/_data; do
+		host.want(0, `for dir in photos/library /srv/albums /.lab/system/docker/volumes/photo{s_thumbs,-tags}/_data; do
 			rm $dir/doomed; echo new >$dir/added; done; echo 8 >photos/counter
 			docker exec photos-last-1 rm /dev/shm/hold; date +%s.%N`)
 		host.until("the move has ended", "test -e move.code")
@@ -352,6 +358,29 @@ func TestFromDocker(t *testing.T) {
 		if host.Exec("piccolo", "exec", "photos/web", "--", "sh", "-c", photoFiles) != files {
 			t.Error("the files of photos have changed")
 		}
+	})
+	step("both projects are exported, and run under Docker", func(t *testing.T, host, other dockerHost) {
+		host.want(0, "docker tag localhost/real:1 debian:trixie-slim") // the lab cannot pull the image that unpacks
+		host.want(0, "piccolo exec farm/mqtt -- mosquitto_pub -t barn/gate -m ajar -r -q 1")
+		host.want(0, "piccolo exec photos/web -- sh -c 'echo newest >/var/www/html/newest'")
+		want := host.Exec("piccolo", "exec", "photos/web", "--", "sh", "-c", photoFiles)
+		for _, app := range []string{"farm", "photos"} {
+			host.want(0, fmt.Sprintf("piccolo app stop %s; piccolo app export %[1]s %[1]s-export", app))
+			host.want(0, "cd "+app+"-export; docker compose --progress quiet up -d")
+		}
+
+		const inFarm = "docker compose --project-directory farm-export exec -T "
+		host.wantRows(inFarm + "db psql")
+		host.want(0, inFarm+"mqtt mosquitto_sub -t 'barn/#' -C 3 -W 5", "closed", "on", "ajar")
+		host.until("Docker serves the photos", "curl -fsS -m 5 http://127.0.0.1:8080/newest")
+		other.want(0, "curl -fsS -m 5 http://"+host.Address()+":8080/newest", "newest")
+		got := host.Exec("docker", "compose", "--project-directory", "/root/photos-export", "exec", "-T", "web",
+			"sh", "-c", photoFiles)
+		if got != want {
+			host.do(`diff <(echo "$1") <(echo "$2")`, got, want)
+			t.Error("the exported files differ from the app's")
+		}
+		host.want(0, "for app in farm photos; do docker compose --project-directory $app-export down; done")
 	})
 	step("the way back works", func(t *testing.T, host, other dockerHost) {
 		host.want(0, `cd farm; piccolo down farm; docker compose -p farm start

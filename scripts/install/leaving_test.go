@@ -91,9 +91,8 @@ func TestLeaving(t *testing.T) {
 	l.Board(1).Exec("sh", "-ec", `tar -chC /usr/bin catatonit | podman import -q -c 'CMD ["/catatonit", "-P"]' - localhost/pause:1`)
 
 	host := l.Add(lab.Options{Base: "docker"})
-	host.Exec("sh", "-ec", `systemctl is-system-running --wait >/dev/null || :
-		mkdir -p /etc/docker; echo '{"data-root": "/.lab/system/docker"}' >/etc/docker/daemon.json
-		systemctl reset-failed; systemctl restart docker; useradd -m -G docker anna`)
+	host.Exec("sh", "-ec", "systemctl is-system-running --wait >/dev/null || :; useradd -m -G docker anna")
+	host.Exec("sh", "-ec", shareDockersLayers)
 	l.pipe(image, host, "docker load; docker tag localhost/real:1 debian:trixie-slim; docker rmi localhost/real:1")
 	l.pipe(os.Getenv(programVariable), host, "cat >/usr/local/bin/piccolo; chmod +x /usr/local/bin/piccolo")
 	asAnna := func(script string, args ...string) string {
