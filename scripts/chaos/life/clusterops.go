@@ -51,7 +51,7 @@ var clusterOperations = []clusterOperation{
 		u.reboot(func(board string) { u.piccolo("node reboot %s --yes", board) })
 	}},
 	{name: "reboot on schedule", weight: 1, impact: planned, do: (*user).rebootOnSchedule, labOnly: true},
-	{name: "shut down", weight: 1, impact: outage, do: (*user).shutDown, labOnly: true},
+	{name: "shut down", weight: 1, impact: outage, do: (*user).shutDown},
 	{name: "promote and demote", weight: 2, impact: unnoticed, do: func(u *user) {
 		sub := u.withRole(topology.RoleSub)
 		master := u.withRole(topology.RoleMaster)
