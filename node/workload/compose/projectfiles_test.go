@@ -325,8 +325,8 @@ func TestEarlierHostPathWarnsThatEditsDoNotArrive(t *testing.T) {
 
 	past.InChildren = true
 	r = load(t, mounting(t, "./conf:/c", past))
-	if notes := fmt.Sprint(r.Warnings); !strings.Contains(notes, "do not deliver its edits") || strings.Contains(notes, "--convert-paths") {
-		t.Errorf("got the notes %s, want a warning without the flag that child clusters refuse", notes)
+	if notes := fmt.Sprint(r.Warnings); !strings.Contains(notes, "do not deliver its edits") || !strings.Contains(notes, "--convert-paths for the steps") {
+		t.Errorf("got the notes %s, want a warning that leads to the steps for child clusters", notes)
 	}
 }
 
