@@ -89,7 +89,7 @@ make_board() {
   if emulated "$1"; then
     qemu_make "$1"
   else
-    make_disk "$dir/system.img" 8192
+    make_disk "$dir/system.img" $(($3 > 8192 ? $3 : 8192)) # it has Podman's volumes
     make_disk "$dir/data.img" "$3"
   fi
   port_make "$1"
