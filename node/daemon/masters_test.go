@@ -82,6 +82,8 @@ func TestPromoteAndDemote(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 3, nodetest.Options{Log: true})
 	sub := c.Node(1)
+	sub.Kill()
+	c.WaitStatus(sub, topology.StatusNotReady, topology.ReasonUnreachable) // or the next Ready could be the old one
 	restartWithPorts(t, sub)
 	c.WaitStatus(sub, topology.StatusReady)
 	patch(t, c.Master(), sub.Name, api.NodePatch{Role: new(topology.RoleMaster)})
