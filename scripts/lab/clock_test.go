@@ -20,6 +20,7 @@ func TestClockChild(t *testing.T) {
 		return
 	}
 	began := time.Now()
+	fmt.Println("ready")
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		fmt.Println(time.Now().Unix(), time.Since(began).Seconds())
 	}
@@ -44,6 +45,10 @@ func TestStepMovesOnlyTheWallClock(t *testing.T) {
 		t.Fatal(err)
 	}
 	lines := bufio.NewScanner(out)
+	// Start can return before the kernel has mapped the child's vDSO.
+	if !lines.Scan() {
+		t.Fatal("the child has ended before it was ready")
+	}
 	for _, ahead := range []time.Duration{0, time.Hour, -time.Hour, 10 * 365 * 24 * time.Hour, -10 * 365 * 24 * time.Hour, 0} {
 		if err := StepClock(child.Process.Pid, ahead); err != nil {
 			t.Fatal(err)
