@@ -2632,7 +2632,7 @@ paths:
       x-permission: containers:exec
   /api/v1/volumes/{volume}/move:
     post:
-      description: Stops the services of a volume, copies all their volumes to another node and starts them there. The source keeps an old copy. If the move fails or is canceled, the services start again on the source. A move to the node that has the volume succeeds, and changes nothing.
+      description: Copies all volumes of a volume's services to another node, and starts the services there. They stop only for the files that change during the copy. The source keeps an old copy. If the move fails or is canceled, the services stay on the source. A move to the node that has the volume succeeds, and changes nothing.
       operationId: moveVolume
       parameters:
         - {in: path, name: volume, required: true, schema: {type: string}}

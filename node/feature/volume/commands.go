@@ -47,9 +47,9 @@ func Commands() []op.Command {
 		Action:   op.Custom(runShow),
 	}, {
 		Path: "volume move", Args: "VOLUME [NODE]", Usage: "move a volume and its services to another node",
-		Help: "The services stop while their files are copied, and all their volumes move together. " +
+		Help: "The services stop only for the files that change during the copy, and all their volumes move together. " +
 			"The source keeps an old copy until you run `piccolo volume rm --old`. " +
-			"If the move fails or you cancel it, the services start again on the source. " +
+			"If the move fails or you cancel it, the services stay on the source. " +
 			"A volume with copies is copied while its services run, and they stop only to switch.",
 		Examples: []string{"piccolo volume move shop/pgdata board-3"},
 		Action:   op.Custom(runMove),

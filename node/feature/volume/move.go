@@ -44,9 +44,9 @@ type Moved struct {
 	Unpinned []string `json:"unpinned,omitempty"`
 }
 
-// Move stops the services of a volume, copies all their volumes to another node and starts them there. The source
-// keeps an old copy. If the move fails or is canceled, the services start again on the source. A move to the
-// node that has the volume succeeds, and changes nothing.
+// Move copies all volumes of a volume's services to another node, and starts the services there. They stop only for the
+// files that change during the copy. The source keeps an old copy. If the move fails or is canceled, the services stay
+// on the source. A move to the node that has the volume succeeds, and changes nothing.
 var Move = op.Op[MoveRequest, Moved]{
 	ID:         "moveVolume",
 	Route:      "POST /api/v1/volumes/{volume}/move",
@@ -237,6 +237,7 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 // prepare checks the nodes and pulls the images while the services still run, so that a refusal causes no downtime. It
 // adds what will be copied to out.
 func (m *move) prepare(ctx context.Context, out *Moved) (err error) {
+	m.dataBefore = m.dataOfApps()
 	if out.Bytes, err = m.checkNodes(ctx); err != nil {
 		return err
 	}
@@ -313,10 +314,14 @@ type move struct {
 	// parts lists what to copy, and needs is the space that it takes.
 	parts []part
 	needs transfer.Space
+	// dataBefore is the result of dataOfApps when the move was checked.
+	dataBefore []string
 }
 
 type part struct {
 	place.Volume
+	// source is what the source had when it was checked.
+	source transfer.Usage
 	// isNew means that the destination did not have the place.
 	isNew bool
 }
@@ -485,7 +490,7 @@ func (m *move) checkNodes(ctx context.Context) (total int64, err error) {
 		if err := there.CheckRoom("on node "+m.to.Name, m.needs, transfer.Reserve); err != nil {
 			return 0, err
 		}
-		m.parts = append(m.parts, part{Volume: v, isNew: !there.Exists})
+		m.parts = append(m.parts, part{Volume: v, source: source, isNew: !there.Exists})
 	}
 	return total, m.checkReadOnly(ctx)
 }
@@ -513,36 +518,30 @@ func (m *move) checkReadOnly(ctx context.Context) error {
 	return nil
 }
 
-// run stops the services, copies their volumes, and only then records the new location. After a failure at any point,
-// the services start again on the source.
+// run copies the volumes, and only then records the new location. After a failure at any point, the services run on the
+// source.
 func (m *move) run(ctx context.Context, out *Moved) error {
-	op.Report(ctx, op.Progress{Text: "stopping the services"})
-	hold, err := m.places.Hold(ctx, "moving its data to "+m.to.Name, m.data()...)
+	if len(m.parts) > 0 { // the source lists the files before it sends any
+		op.Report(ctx, op.Progress{Text: m.copyStep(m.parts[0])})
+	}
+	lock, err := m.places.Lock(ctx, m.keys()...)
 	if err != nil {
 		return err
 	}
-	defer hold.Release()
-	if err := m.checkMovable(m.volumes[0]); err != nil { // another move may have finished before the hold began
+	defer lock.Release()
+	if err := m.checkMovable(m.volumes[0]); err != nil { // another move may have finished before the lock began
 		return err
 	}
 
 	// Tie the services to the source first, so that they never start on an incomplete copy.
-	if err := hold.Pin(m.from.ID, m.to.ID, m.data()...); err != nil {
+	if err := lock.Pin(m.from.ID, m.to.ID, m.data()...); err != nil {
 		return err
 	}
-	// A service may have written to an empty anonymous volume while it stopped.
-	cargo, err := m.anonymousCargo(hold.Context(), m.volumes, m.from, m.to, m.needs)
-	if err == nil {
-		cargo.addTo(out)
-		commit := func() error { return operation.Commit(ctx, moveCheckpoint{Result: out}) }
-		copyParts := func() error { return cmp.Or(m.copy(hold.Context(), commit), m.checkDestination()) }
-		err = cargo.carry(hold.Context(), m.to, copyParts)
-	}
-	if err != nil {
+	if err := m.copy(ctx, lock, out); err != nil {
 		m.undo(ctx)
 		return m.stays(err)
 	}
-	return hold.SetCopied(m.to.ID, append(m.data(), m.anonymousData(m.volumes, m.from.ID)...)...)
+	return lock.SetCopied(m.to.ID, append(m.data(), m.anonymousData(m.volumes, m.from.ID)...)...)
 }
 
 // stays adds to the error of a move where the services are.
@@ -565,47 +564,6 @@ func (m *move) checkDestination() error {
 			WithHint("choose another node, or try again when it is Ready")
 	}
 	return err
-}
-
-// copy replaces nothing on the destination until all parts have arrived, and commit has succeeded.
-func (m *move) copy(ctx context.Context, commit func() error) error {
-	from := transfer.On(m.Host, m.from.ID)
-	to := transfer.On(m.Host, m.to.ID)
-	var all []*transfer.Staged
-	for _, p := range m.parts {
-		before, err := from.Stat(ctx, p.Place)
-		if err != nil {
-			return err
-		}
-		step := fmt.Sprintf("copying %s to %s", p.Ref(), m.to.Name)
-		options := transfer.Options{Size: before.Bytes, File: before.File, Created: before.Created}
-		staged, err := transfer.Copy(ctx, from, p.Place, to, p.Place, options, step)
-		if err != nil {
-			return err
-		}
-		defer staged.Discard(ctx)
-		all = append(all, staged)
-		if after, err := from.Stat(ctx, p.Place); err != nil {
-			return err
-		} else if after.Fingerprint != before.Fingerprint {
-			return api.Conflictf("the files of volume %s changed while they were copied", p.Ref()).
-				WithHint("stop whatever else writes to them")
-		}
-		if workload.IsOwnPath(p.App, p.Place.Path) {
-			if err := transfer.CopyRecord(ctx, from, p.Place.Path, to, p.Place.Path); err != nil {
-				return err
-			}
-		}
-	}
-	if err := commit(); err != nil {
-		return err
-	}
-	for _, staged := range all {
-		if _, err := staged.Commit(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // undo removes the empty volumes that a failed move has created. Whatever remains is listed as an old copy.

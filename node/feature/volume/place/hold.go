@@ -49,6 +49,7 @@ func (r holdRecord) blockedBy(other holdRecord) bool { return r.overlaps(other) 
 type Hold struct {
 	s      *Service
 	id     string
+	lease  store.LeaseID
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	// left means that Release keeps the record.
@@ -77,16 +78,34 @@ func (s *Service) Hold(ctx context.Context, reason string, data ...workload.Data
 	if err != nil {
 		return nil, err
 	}
-	err = s.h.Fresh(h.ctx) // no later plan starts the services
-	for i := 0; i < len(data) && err == nil; i++ {
-		err = h.awaitStop(data[i])
-	}
-	if err != nil {
+	if err := h.awaitStops(data); err != nil {
 		h.left = h.tookOver // the volumes are still as the earlier attempt has left them
 		h.Release()
 		return nil, err
 	}
 	return h, nil
+}
+
+// StopServices turns a Lock into a Hold, so that no other operation can come between the two. The caller must still
+// release it after an error.
+func (h *Hold) StopServices(reason string, data ...workload.Data) error {
+	setReason := func(r *holdRecord) error {
+		r.Reason = reason
+		return nil
+	}
+	if _, err := h.s.holds.Update(h.ctx, operation.Writer(h.ctx), h.id, setReason, store.WithLease(h.lease)); err != nil {
+		return err
+	}
+	return h.awaitStops(data)
+}
+
+// awaitStops waits until the services of a stored hold have stopped.
+func (h *Hold) awaitStops(data []workload.Data) error {
+	err := h.s.h.Fresh(h.ctx) // no later plan starts the services
+	for i := 0; i < len(data) && err == nil; i++ {
+		err = h.awaitStop(data[i])
+	}
+	return err
 }
 
 // acquire stores a hold under a new lease, and renews it until the hold ends. It returns errBusy if another hold has
@@ -97,7 +116,7 @@ func (s *Service) acquire(ctx context.Context, record holdRecord) (*Hold, error)
 	if err != nil {
 		return nil, err
 	}
-	h := &Hold{s: s, id: rand.Text()}
+	h := &Hold{s: s, id: rand.Text(), lease: lease}
 	opts := []store.WriteOption{store.WithLease(lease)}
 	if record.Reason == "" { // a removal needs a lock, and stops no services
 		opts = append(opts, store.ForRemoval())
@@ -118,20 +137,20 @@ func (s *Service) acquire(ctx context.Context, record holdRecord) (*Hold, error)
 		}
 	}
 	h.ctx, h.cancel = context.WithCancelCause(ctx)
-	go h.renew(lease, renewed)
+	go h.renew(renewed)
 	return h, nil
 }
 
 // renew keeps the lease alive. If it cannot, it cancels the hold before the lease expires, so that the work on the
 // volumes ends before their services start again.
-func (h *Hold) renew(lease store.LeaseID, renewed time.Time) {
+func (h *Hold) renew(renewed time.Time) {
 	lost := api.Interruptedf("this master lost contact with the others").
 		WithHint("run `piccolo status`, then try again")
 	expiry := time.AfterFunc(giveUp-time.Since(renewed), func() { h.cancel(lost) })
 	defer expiry.Stop()
 	for wake.Sleep(h.ctx, renewEvery) {
 		sent := time.Now()
-		if err := h.s.h.Store.KeepAlive(h.ctx, lease); err == nil {
+		if err := h.s.h.Store.KeepAlive(h.ctx, h.lease); err == nil {
 			expiry.Reset(giveUp - time.Since(sent))
 		} else if errors.Is(err, store.ErrNotFound) {
 			h.cancel(lost)

@@ -155,16 +155,24 @@ func (r *captureRun) readVolumes(volumes []capture.Volume) (c Captured, err erro
 	}
 	c.Inconsistent = !consistent
 
-	// After a restore or an import, the open directory is an old copy, which may be half deleted.
 	for i, v := range volumes {
-		opened, openedErr := os.Lstat(pathOf(v.Dir) + "/" + v.Name)
-		present, presentErr := os.Lstat(r.Capture.Places[i].Path)
-		replaced := v.Name == "." && !os.SameFile(opened, present)
-		if openedErr != nil || presentErr != nil || replaced {
-			return c, api.Interruptedf("the volume was replaced or removed while it was read").WithHint("try again")
+		if err := checkStillAt(r.Capture.Places[i].Path, v); err != nil {
+			return c, err
 		}
 	}
 	return c, nil
+}
+
+// checkStillAt returns an error unless a volume that has been read is still at its path. After a restore or an import,
+// the open directory is an old copy, which may be half deleted.
+func checkStillAt(path string, v capture.Volume) error {
+	opened, openedErr := os.Lstat(pathOf(v.Dir) + "/" + v.Name)
+	present, presentErr := os.Lstat(path)
+	replaced := v.Name == "." && !os.SameFile(opened, present)
+	if openedErr != nil || presentErr != nil || replaced {
+		return api.Interruptedf("the volume was replaced or removed while it was read").WithHint("try again")
+	}
+	return nil
 }
 
 // pause asks the daemon which containers can write, and freezes them.

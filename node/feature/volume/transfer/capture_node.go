@@ -53,19 +53,16 @@ func (n local) capture(ctx context.Context, j job, s io.ReadWriter) error {
 		r := &relay{local: n, master: bufio.NewReadWriter(bufio.NewReader(s), bufio.NewWriterSize(s, maxFrame))}
 		r.ctx, r.cancel = context.WithCancelCause(ctx)
 		defer r.cancel(nil)
-		resolved := captureJob{AlwaysPause: j.Capture.AlwaysPause, Known: j.Capture.Known, Scratch: []string{n.PodmanRoot}}
-		for _, p := range j.Capture.Places {
-			path, err := n.find(ctx, p)
-			if err != nil {
-				return err
-			} else if path == "" {
-				return api.NotFoundf("volume %s not found", p.Volume)
-			}
-			r.paths = append(r.paths, path)
-			resolved.Places = append(resolved.Places, Place{Path: path})
-			resolved.Scratch = append(resolved.Scratch, filepath.Dir(path))
+		places, err := n.findAll(ctx, j.Capture.Places)
+		if err != nil {
+			return err
 		}
-		j.Capture = resolved
+		scratch := []string{n.PodmanRoot}
+		for _, p := range places {
+			r.paths = append(r.paths, p.Path)
+			scratch = append(scratch, filepath.Dir(p.Path))
+		}
+		j.Capture = captureJob{Places: places, AlwaysPause: j.Capture.AlwaysPause, Known: j.Capture.Known, Scratch: scratch}
 		return r.run(j)
 	})
 }

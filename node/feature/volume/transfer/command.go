@@ -29,6 +29,7 @@ const (
 	doMark      = "mark"
 	doCapture   = "capture"
 	doThaw      = "thaw"
+	doSend      = "send"
 
 	doStagePatch = "stage-patch"
 	doApplyPatch = "apply-patch"
@@ -47,7 +48,7 @@ type job struct {
 	Delivery Delivery `json:"delivery,omitzero"`
 	// Patch is set for the jobs on a patch.
 	Patch Patch `json:"patch,omitzero"`
-	// Capture replaces Place in the jobs of a capture.
+	// Capture replaces Place in the jobs of a capture and of a LiveCopy.
 	Capture captureJob `json:"capture,omitzero"`
 
 	// status leads from the privileged command to its caller.
@@ -126,7 +127,8 @@ func runPrivileged(ctx context.Context, program string, j job, in io.Reader, out
 		}()
 	}
 	if out != nil {
-		if _, err := io.Copy(out, ours[1]); err != nil {
+		withoutWriteTo := struct{ io.Reader }{ours[1]} // that method has a buffer of its own
+		if _, err := io.CopyBuffer(out, withoutWriteTo, make([]byte, bulkPiece)); err != nil {
 			return r, causeOr(ctx, err)
 		}
 	}

@@ -364,7 +364,7 @@ func (x *extractor) extractFile(h *tar.Header, content io.Reader) error {
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	return setExtendedAndTime(pathOf(x.parent)+"/"+path.Base(h.Name), h)
+	return setExtendedAndTime(x.parent, h)
 }
 
 func (x *extractor) openParent(name string) (err error) {
@@ -473,14 +473,20 @@ func (x *extractor) setAttributes(h *tar.Header) error {
 			return err
 		}
 	}
-	return x.withResolvedParent(h.Name, func(name string) error { return setExtendedAndTime(name, h) })
+	parent, err := disk.OpenIn(x.root, path.Dir(h.Name), os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	return setExtendedAndTime(parent, h)
 }
 
-// setExtendedAndTime sets the extended attributes and the time of a file. It does not follow a symlink.
-func setExtendedAndTime(name string, h *tar.Header) error {
+// setExtendedAndTime sets the extended attributes and the time of an entry in parent. It does not follow a symlink.
+func setExtendedAndTime(parent *os.File, h *tar.Header) error {
+	name := path.Base(h.Name)
 	for key, value := range h.PAXRecords {
 		if key, ok := tarstream.AttributeName(key); ok && key != "security.selinux" {
-			if err := unix.Lsetxattr(name, key, []byte(value), 0); err != nil {
+			if err := unix.Lsetxattr(pathOf(parent)+"/"+name, key, []byte(value), 0); err != nil {
 				return fmt.Errorf("set attribute %.80q: %w", key, err)
 			}
 		}
@@ -489,7 +495,7 @@ func setExtendedAndTime(name string, h *tar.Header) error {
 	if err != nil { // after 2038 on a 32-bit node
 		return nil
 	}
-	return unix.UtimesNanoAt(unix.AT_FDCWD, name, []unix.Timespec{modified, modified}, unix.AT_SYMLINK_NOFOLLOW)
+	return unix.UtimesNanoAt(int(parent.Fd()), name, []unix.Timespec{modified, modified}, unix.AT_SYMLINK_NOFOLLOW)
 }
 
 // xattr starts the PAX record of an extended attribute, and acl that of an ACL in text form.

@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// The kinds of frame in the output of a capture.
+// The kinds of frame in the output of a capture, and of the source of a LiveCopy.
 const (
 	// frameData has a piece of one place's archive.
 	frameData byte = iota + 1
@@ -16,11 +16,13 @@ const (
 	framePause
 	// frameTaken has Captured in JSON. Any pause is over, and the rest of the archives follows.
 	frameTaken
+	// frameEnd ends an archive of a LiveCopy. The sender waits until it is staged.
+	frameEnd
 )
 
 const (
 	frameHeader = 5
-	maxFrame    = 32 << 10
+	maxFrame    = bulkPiece
 )
 
 // frame is a kind, the index of a place, the length of the data, and the data.

@@ -39,6 +39,9 @@ func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string,
 	if j.Do == doCapture {
 		return "", j.capture(ctx, in, out)
 	}
+	if j.Do == doSend {
+		return "", j.send(ctx, in, out)
+	}
 	if j.Do == doThaw {
 		return "", capture.Thaw(j.Capture.Freezers)
 	}

@@ -48,7 +48,7 @@ func ServeNode(n *feature.Node) {
 			case <-ctx.Done():
 				return ctx.Err()
 			}
-		case doExport, doCapture, doStage, doStagePatch, doPrepare:
+		case doExport, doCapture, doSend, doStage, doStagePatch, doPrepare:
 			select {
 			case transfers <- struct{}{}:
 				defer func() { <-transfers }()
@@ -63,6 +63,8 @@ func ServeNode(n *feature.Node) {
 			return err
 		case doCapture:
 			return node.capture(ctx, j, s)
+		case doSend:
+			return node.send(ctx, j, s)
 		case doCompare, doStagePatch:
 			_, err := here.run(ctx, j, s, s)
 			return err
@@ -233,6 +235,20 @@ func (n local) find(ctx context.Context, p Place) (string, error) {
 		return "", api.Unavailablef("the files of volume %s are missing: %w", v.Name, err).WithHint("mount their disk")
 	}
 	return securejoin.SecureJoin("/", v.Mountpoint)
+}
+
+// findAll returns places that have only the paths of the given ones, which must exist.
+func (n local) findAll(ctx context.Context, places []Place) (found []Place, _ error) {
+	for _, p := range places {
+		path, err := n.find(ctx, p)
+		if err != nil {
+			return nil, err
+		} else if path == "" {
+			return nil, api.NotFoundf("volume %s not found", p.Volume)
+		}
+		found = append(found, Place{Path: path})
+	}
+	return found, nil
 }
 
 // guardedLinks is the host's file system, except that it refuses to read symlinks below the listed directories.

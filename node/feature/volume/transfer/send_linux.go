@@ -4,8 +4,6 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"errors"
-	"io"
 
 	"piccolo.io/piccolo/node/feature/volume/capture"
 	"piccolo.io/piccolo/node/workload/streamproto"
@@ -47,6 +45,11 @@ func Send(ctx context.Context, sources []Source, stop func() error) error {
 	} else if !consistent {
 		return ErrStillWritten
 	}
+	for i, v := range volumes {
+		if err := checkStillAt(sources[i].Path, v); err != nil {
+			return err
+		}
+	}
 	return s.finish()
 }
 
@@ -57,9 +60,7 @@ type sender struct {
 	source  *Source
 	archive *packer
 	buffer  *bufio.Writer
-	pipe    *io.PipeWriter
-	// uploaded receives the result of the upload.
-	uploaded chan error
+	upload  *upload
 }
 
 func (s *sender) add(source *Source, c capture.Change) error {
@@ -76,14 +77,9 @@ func (s *sender) add(source *Source, c capture.Change) error {
 }
 
 func (s *sender) begin(source *Source) {
-	r, w := io.Pipe()
-	uploaded := make(chan error, 1)
-	go func() {
-		uploaded <- source.Upload(r)
-		_ = r.Close() // ends a write if the node has refused the archive
-	}()
-	buffer := bufio.NewWriterSize(w, streamproto.MaxPiece)
-	*s = sender{source: source, archive: newPacker(buffer), buffer: buffer, pipe: w, uploaded: uploaded}
+	u := beginUpload(source.Upload)
+	buffer := bufio.NewWriterSize(u.pipe, streamproto.MaxPiece)
+	*s = sender{source: source, archive: newPacker(buffer), buffer: buffer, upload: u}
 }
 
 // finish completes the upload in progress, if there is one.
@@ -100,10 +96,5 @@ func (s *sender) end(cause error) error {
 		return nil
 	}
 	s.source = nil
-	_ = s.pipe.CloseWithError(cause)
-	refusal := <-s.uploaded
-	if errors.Is(cause, io.ErrClosedPipe) {
-		return cmp.Or(refusal, cause)
-	}
-	return cmp.Or(cause, refusal)
+	return s.upload.end(cause)
 }

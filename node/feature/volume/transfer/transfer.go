@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -12,6 +13,7 @@ import (
 
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/streamproto"
 )
 
 // Reserve is the disk space that an import leaves free, in bytes.
@@ -253,6 +255,19 @@ func (n Node) RemoveOld(ctx context.Context, p Place) error {
 	return err
 }
 
+// bulkPiece is the best size for the writes of an archive to a stream. With its headers, such a piece still fits into
+// two frames of HTTP/2, and four of them fit into the stream's window. A full piece needs three frames, and only three fit.
+const bulkPiece = streamproto.MaxPiece - 128
+
+// copyInPieces is like io.Copy, but each write except the last has bulkPiece bytes.
+func copyInPieces(w io.Writer, r io.Reader) error {
+	buffered := bufio.NewWriterSize(w, bulkPiece)
+	if _, err := buffered.ReadFrom(r); err != nil {
+		return err
+	}
+	return buffered.Flush()
+}
+
 // streamName is the name of the node's handler.
 const streamName = "transfer"
 
@@ -280,7 +295,7 @@ func On(h *feature.Host, id string) Node {
 		}()
 		if in != nil {
 			source := &source{Reader: in}
-			_, err := io.Copy(s, source)
+			err := copyInPieces(s, source)
 			if source.failed() != nil {
 				return result{}, causeIfFailed(ctx, source.failed())
 			}
