@@ -229,3 +229,36 @@ func TestPushDoesNotAwaitLostMaster(t *testing.T) {
 		t.Errorf("waited for the lost master: %s", b.err.String())
 	}
 }
+
+func TestRepeatedPushExportsOnlyAChangedImage(t *testing.T) {
+	c := featuretest.Start(t)
+	_, socket, _ := c.Serve()
+	dir := t.TempDir()
+	script := "#!/bin/sh\ncd '" + dir + "'\ncase \"$*\" in save*) echo >>saves; cat image.tar;; *inspect*) cat id;; esac\n"
+	c.Must(os.WriteFile(filepath.Join(dir, "podman"), []byte(script), 0o700))
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	build := func() {
+		file := imageFile(t)
+		image, err := tarball.ImageFromPath(file, nil)
+		c.Must(err)
+		id, err := image.ConfigName()
+		c.Must(err)
+		c.Must(os.WriteFile(filepath.Join(dir, "id"), []byte(id.String()+"\n"), 0o600))
+		c.Must(os.Rename(file, filepath.Join(dir, "image.tar")))
+	}
+	push := func(wantSaves int, want string) {
+		t.Helper()
+		var out bytes.Buffer
+		args := []string{"piccolo", "--server", "unix://" + socket, "image", "push", "--from", "podman", "app:1"}
+		code := Run(t.Context(), args, Streams{Out: &out, Err: &out}, Environment{})
+		saves, _ := os.ReadFile(filepath.Join(dir, "saves"))
+		if code != 0 || len(saves) != wantSaves || !strings.HasPrefix(out.String(), want) {
+			t.Fatalf("exit code %d after %d exports: %s; want %d exports and %q", code, len(saves), &out, wantSaves, want)
+		}
+	}
+	build()
+	push(1, "app:1 is in the cluster")
+	push(1, "app:1 is already in the cluster")
+	build()
+	push(2, "app:1 is in the cluster")
+}

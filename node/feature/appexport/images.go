@@ -57,7 +57,7 @@ func (e *exporter) saveImage(image, part, dir string) (flat archive.Flat, err er
 	if err != nil {
 		return flat, err
 	}
-	unpacked, err := archive.Unpack(e.ctx, e.dir.path(download), e.dir.path(scratch), "")
+	unpacked, err := archive.Unpack(e.ctx, e.dir.path(download), e.dir.path(scratch), "", io.Discard)
 	if err == nil && len(unpacked) != 1 {
 		err = archive.ErrFormat
 	}

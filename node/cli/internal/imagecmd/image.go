@@ -218,17 +218,31 @@ type Pusher struct {
 
 // Push uploads one image, or all images in an archive.
 func (p *Pusher) Push(ctx context.Context, arg string) ([]api.ImageStatus, error) {
+	engine, err := p.engineOf(ctx, arg)
+	if err != nil {
+		return nil, err
+	}
+	own := "" // an archive has its own names
+	if engine != nil {
+		own = arg
+		if status, ok := p.pushAgain(ctx, engine, arg); ok {
+			return []api.ImageStatus{status}, nil
+		}
+	}
+
 	dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "piccolo-push-*") // /tmp may be a tmpfs
 	if err != nil {
 		return nil, fmt.Errorf("cannot push %s: %w", arg, err)
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // best effort
-	file, own, err := p.archive(ctx, arg, dir)
+	file, err := p.archive(ctx, engine, arg, dir)
 	if err != nil {
 		return nil, err
 	}
 	p.Session.Step("reading " + arg)
-	list, err := archive.Unpack(ctx, file, dir, p.platform)
+	bar := &kit.Progress{Session: p.Session, Writer: io.Discard}
+	list, err := archive.Unpack(ctx, file, dir, p.platform, bar)
+	bar.End()
 	if err != nil {
 		return nil, api.Invalidf("cannot push %s: %w", arg, err)
 	}
@@ -280,19 +294,19 @@ func (p *Pusher) names(i archive.Image, own string) ([]string, error) {
 	return out, nil
 }
 
-// archive returns the path of an archive that contains the image. name is set if a local engine exported it.
-func (p *Pusher) archive(ctx context.Context, arg, dir string) (file, name string, err error) {
+// engineOf returns the local engine that has an image, or nil if arg names an archive.
+func (p *Pusher) engineOf(ctx context.Context, arg string) (Engine, error) {
 	engines := Engines(p.Session)
 	info, statErr := os.Stat(arg)
 	looksLikePath := arg == "-" || strings.IndexAny(arg, "/.") == 0
 	isFile := statErr == nil && info.Mode().IsRegular()
 	switch {
 	case p.From == "archive", p.From == "" && (looksLikePath || isFile):
-		return p.file(ctx, arg, dir)
+		return nil, nil
 	case p.From != "":
 		engines = slices.DeleteFunc(engines, func(e Engine) bool { return e.Name() != p.From })
 		if len(engines) == 0 {
-			return "", "", api.Invalidf("invalid --from %q: must be podman, docker or archive", p.From)
+			return nil, api.Invalidf("invalid --from %q: must be podman, docker or archive", p.From)
 		}
 	}
 	var looked []string
@@ -302,28 +316,37 @@ func (p *Pusher) archive(ctx context.Context, arg, dir string) (file, name strin
 			looked = append(looked, err.Error())
 			continue
 		}
-		if file, err = SaveTo(dir, func(w io.Writer) error { return e.Save(ctx, arg, w) }); err != nil {
-			return "", "", api.Invalidf("cannot push %s: %w", arg, err)
-		}
-		return file, arg, nil
+		return e, nil
 	}
 	if p.From == "" {
 		looked = append([]string{"no such file"}, looked...)
 	}
-	return "", "", api.NotFoundf("cannot push %s: image not found: %s", arg, strings.Join(looked, "; ")).
+	return nil, api.NotFoundf("cannot push %s: image not found: %s", arg, strings.Join(looked, "; ")).
 		WithHint("to push an image of another user or machine, run: podman save %s | piccolo image push -", arg)
 }
 
-// file returns the path of the archive arg. For "-", it first saves stdin to a file in dir.
-func (p *Pusher) file(ctx context.Context, arg, dir string) (file, name string, err error) {
+// archive returns the path of an archive that contains the image. It saves that of an engine, or standard input for
+// "-", to a file in dir.
+func (p *Pusher) archive(ctx context.Context, engine Engine, arg, dir string) (string, error) {
+	if engine != nil {
+		file, err := SaveTo(dir, func(w io.Writer) error {
+			bar := &kit.Progress{Session: p.Session, Writer: w}
+			defer bar.End()
+			return engine.Save(ctx, arg, bar)
+		})
+		if err != nil {
+			return "", api.Invalidf("cannot push %s: %w", arg, err)
+		}
+		return file, nil
+	}
 	if arg != "-" {
-		return arg, "", nil
+		return arg, nil
 	}
 	if p.Session.IsTerminal(p.Session.Streams.In) {
-		return "", "", api.Invalidf("refusing to read an archive from a terminal").
+		return "", api.Invalidf("refusing to read an archive from a terminal").
 			WithHint("docker save app:1 | piccolo image push -")
 	}
-	file, err = SaveTo(dir, func(w io.Writer) error {
+	return SaveTo(dir, func(w io.Writer) error {
 		copied := make(chan error, 1)
 		go func() { // a blocked read cannot be interrupted
 			_, err := io.Copy(w, p.Session.Streams.In)
@@ -336,7 +359,6 @@ func (p *Pusher) file(ctx context.Context, arg, dir string) (file, name string, 
 			return fmt.Errorf("cannot read standard input: %w", ctx.Err())
 		}
 	})
-	return file, "", err
 }
 
 // SaveTo creates a temporary file in dir, lets fill write it, and returns its path.
@@ -351,7 +373,6 @@ func SaveTo(dir string, fill func(io.Writer) error) (string, error) {
 // Send uploads an image and registers it under name.
 func (p *Pusher) Send(ctx context.Context, name string, i archive.Image) (status api.ImageStatus, err error) {
 	sent := int64(0)
-	all := i.Size()
 	for try := 1; ; try++ {
 		n, err := p.SendBlobs(ctx, i)
 		sent += n
@@ -366,13 +387,18 @@ func (p *Pusher) Send(ctx context.Context, name string, i archive.Image) (status
 			return status, fmt.Errorf("cannot push %s: %w", name, err)
 		}
 	}
+	p.finish(ctx, name, &status, sent, i.Size())
+	return status, nil
+}
+
+// finish reports how much of an image was uploaded, and waits for its second copy.
+func (p *Pusher) finish(ctx context.Context, name string, status *api.ImageStatus, sent, all int64) {
 	p.Session.Step(fmt.Sprintf("%s: uploaded %s of %s; the rest was already in the cluster",
 		name, display.Size(sent), display.Size(all)))
 	p.uploaded = p.uploaded || sent > 0
 	if !p.Detach {
-		p.AwaitCopy(ctx, &status)
+		p.AwaitCopy(ctx, status)
 	}
-	return status, nil
 }
 
 // SendBlobs uploads the missing blobs of an image and returns the number of bytes sent.
@@ -500,6 +526,8 @@ type Engine interface {
 	Name() string
 	// Has returns nil if the engine has the image, or else an error that explains why not.
 	Has(ctx context.Context, image string) error
+	// ID returns the ID of an image as "sha256:…", or "" after an error.
+	ID(ctx context.Context, image string) string
 	// Built reports whether the engine has the image and did not pull it from a registry.
 	Built(ctx context.Context, image string) bool
 	// Save exports an image as an archive.
@@ -532,6 +560,14 @@ func (p podmanCommand) Has(ctx context.Context, image string) error {
 	return err
 }
 
+func (p podmanCommand) ID(ctx context.Context, image string) string {
+	var id strings.Builder
+	if p.run(ctx, &id, "image", "inspect", "--format", "sha256:{{.ID}}", image) != nil {
+		return ""
+	}
+	return strings.TrimSpace(id.String())
+}
+
 func (p podmanCommand) Built(ctx context.Context, image string) bool {
 	var tags strings.Builder
 	err := p.run(ctx, &tags, "image", "inspect", "--format", "{{json .RepoTags}}", image)
@@ -561,6 +597,11 @@ func (docker) Name() string { return "docker" }
 func (d docker) Has(ctx context.Context, image string) error {
 	_, err := d.Image(ctx, image)
 	return err
+}
+
+func (d docker) ID(ctx context.Context, image string) string {
+	found, _ := d.Image(ctx, image) // empty after an error
+	return found.ID
 }
 
 func (d docker) Built(ctx context.Context, image string) bool {

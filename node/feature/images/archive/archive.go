@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/sha256"
@@ -15,13 +16,16 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+	"golang.org/x/sync/errgroup"
 
 	"piccolo.io/piccolo/node/workload"
 )
@@ -57,14 +61,10 @@ var ErrFormat = errors.New("not a docker-archive or oci-archive")
 
 // Unpack reads a Docker or OCI archive, optionally gzip-compressed, and writes the blobs to dir, which must exist.
 // platform, such as "linux/arm64", selects one platform of a multi-platform image; if empty, all are kept. Unpack stops
-// when ctx is done.
-func Unpack(ctx context.Context, file, dir, platform string) ([]Image, error) {
-	u := &unpacker{ctx: ctx, file: file, dir: dir, platform: platform}
-	var list []Image
-	read, err := u.kind()
-	if err == nil {
-		list, err = read()
-	}
+// when ctx is done. progress receives the content of the layers, in no particular order.
+func Unpack(ctx context.Context, file, dir, platform string, progress io.Writer) ([]Image, error) {
+	u := &unpacker{ctx: ctx, file: file, dir: dir, platform: platform, progress: &sharedWriter{out: progress}}
+	list, err := u.unpack()
 	if err != nil {
 		return nil, fmt.Errorf("read archive %s: %w", file, err)
 	}
@@ -74,41 +74,79 @@ func Unpack(ctx context.Context, file, dir, platform string) ([]Image, error) {
 type unpacker struct {
 	ctx                 context.Context
 	file, dir, platform string
+	progress            io.Writer
 }
 
-// open returns the decompressed tar stream.
+// sharedWriter lets several goroutines write to out.
+type sharedWriter struct {
+	mu  sync.Mutex
+	out io.Writer
+}
+
+func (w *sharedWriter) Write(b []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.out.Write(b)
+}
+
+func (u *unpacker) unpack() ([]Image, error) {
+	if err := u.decompress(); err != nil {
+		return nil, err
+	}
+	read, err := u.kind()
+	if err != nil {
+		return nil, err
+	}
+	return read()
+}
+
+// decompress replaces a compressed archive by a plain copy. The archive is opened again for each layer, and only a plain
+// one lets the reader skip the others.
+func (u *unpacker) decompress() error {
+	f, err := u.open()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // read-only
+	in := bufio.NewReaderSize(f, 64<<10)
+	if magic, _ := in.Peek(2); !bytes.Equal(magic, []byte{0x1f, 0x8b}) { // an error recurs at the next read
+		return nil
+	}
+	plain, err := gzip.NewReader(in)
+	if err != nil {
+		return err
+	}
+	out, err := os.CreateTemp(u.dir, "plain-*")
+	if err != nil {
+		return err
+	}
+	u.file = out.Name()
+	_, err = io.Copy(out, io.TeeReader(plain, u.progress))
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		err = fmt.Errorf("%w: %w", ErrFormat, err)
+	}
+	return errors.Join(err, out.Close())
+}
+
 func (u *unpacker) open() (io.ReadCloser, error) {
 	f, err := os.Open(u.file)
 	if err != nil {
 		return nil, err
 	}
-	r := bufio.NewReaderSize(reader{u.ctx, f}, 64<<10)
-	if magic, err := r.Peek(2); err != nil || !bytes.Equal(magic, []byte{0x1f, 0x8b}) {
-		return readCloser{r, f}, nil
-	}
-	z, err := gzip.NewReader(r)
-	if err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return readCloser{z, f}, nil
+	return seekableFile{f, u.ctx}, nil
 }
 
-// reader fails once ctx is done.
-type reader struct {
+// seekableFile fails to read once ctx is done. Package tar uses its Seek method to skip an entry.
+type seekableFile struct {
+	io.ReadSeekCloser
 	ctx context.Context
-	r   io.Reader
 }
 
-func (r reader) Read(b []byte) (int, error) {
-	if err := r.ctx.Err(); err != nil {
+func (f seekableFile) Read(b []byte) (int, error) {
+	if err := f.ctx.Err(); err != nil {
 		return 0, err
 	}
-	return r.r.Read(b)
-}
-
-type readCloser struct {
-	io.Reader
-	io.Closer
+	return f.ReadSeekCloser.Read(b)
 }
 
 // each calls do for every file in the archive.
@@ -241,15 +279,11 @@ func (u *unpacker) pack(image v1.Image, known map[v1.Hash]Blob) (out Image, err 
 		return out, fmt.Errorf("the image has %d layers, but its configuration lists %d",
 			len(layers), len(config.RootFS.DiffIDs))
 	}
-	for n, l := range layers {
-		id := config.RootFS.DiffIDs[n]
-		b, ok := known[id]
-		if !ok {
-			if b, err = u.compress(l); err != nil {
-				return out, fmt.Errorf("compress layer %s: %w", id, err)
-			}
-			known[id] = b
-		}
+	if err := u.compressAll(layers, config.RootFS.DiffIDs, known); err != nil {
+		return out, err
+	}
+	for _, id := range config.RootFS.DiffIDs {
+		b := known[id]
 		out.Blobs = append(out.Blobs, b)
 		m.Layers = append(m.Layers, descriptor(types.DockerLayer, b))
 	}
@@ -277,6 +311,31 @@ func descriptor(kind types.MediaType, b Blob) v1.Descriptor {
 	return v1.Descriptor{MediaType: kind, Size: b.Size, Digest: hash}
 }
 
+// compressAll adds the blobs of the layers that known lacks. It uses all cores.
+func (u *unpacker) compressAll(layers []v1.Layer, ids []v1.Hash, known map[v1.Hash]Blob) error {
+	blobs := make([]Blob, len(layers))
+	var all errgroup.Group
+	all.SetLimit(runtime.GOMAXPROCS(0))
+	for n, id := range ids {
+		if _, ok := known[id]; ok || slices.Index(ids, id) < n {
+			continue
+		}
+		all.Go(func() (err error) {
+			if blobs[n], err = u.compress(layers[n]); err != nil {
+				return fmt.Errorf("compress layer %s: %w", id, err)
+			}
+			return nil
+		})
+	}
+	err := all.Wait()
+	for n, b := range blobs {
+		if b.Digest != "" {
+			known[ids[n]] = b
+		}
+	}
+	return err
+}
+
 func (u *unpacker) compress(l v1.Layer) (Blob, error) {
 	in, err := l.Uncompressed()
 	if err != nil {
@@ -284,14 +343,15 @@ func (u *unpacker) compress(l v1.Layer) (Blob, error) {
 	}
 	defer func() { _ = in.Close() }() // read-only
 	return u.write(func(w io.Writer) error {
-		z, err := gzip.NewWriterLevel(w, gzip.BestSpeed)
+		buffered := bufio.NewWriterSize(w, 256<<10) // the compressor writes a few hundred bytes at a time
+		z, err := gzip.NewWriterLevel(buffered, gzip.BestSpeed)
 		if err != nil {
 			return err
 		}
-		if _, err = io.Copy(z, in); err != nil {
+		if _, err = io.Copy(z, io.TeeReader(in, u.progress)); err != nil {
 			return err
 		}
-		return z.Close()
+		return cmp.Or(z.Close(), buffered.Flush())
 	})
 }
 
@@ -308,7 +368,7 @@ func (u *unpacker) oci() ([]Image, error) {
 			return nil
 		}
 		b, err := u.write(func(w io.Writer) error {
-			_, err := io.Copy(w, r)
+			_, err := io.Copy(w, io.TeeReader(r, u.progress))
 			return err
 		})
 		if err != nil {

@@ -109,7 +109,7 @@ func TestDockerArchiveUnpacksReproducibly(t *testing.T) {
 	file := dockerArchive(t, map[string]v1.Image{"app:1": image, "db:2": picture(t, "amd64")})
 	var digests []string
 	for range 2 {
-		list, err := Unpack(t.Context(), file, t.TempDir(), "")
+		list, err := Unpack(t.Context(), file, t.TempDir(), "", io.Discard)
 		must(t, err)
 		if len(list) != 2 {
 			t.Fatalf("%d images", len(list))
@@ -130,7 +130,7 @@ func TestDockerArchiveUnpacksReproducibly(t *testing.T) {
 	if len(digests) != 2 || digests[0] != digests[1] {
 		t.Errorf("digests %v", digests)
 	}
-	if _, err := Unpack(t.Context(), file, t.TempDir(), "linux/arm64"); err == nil || !strings.Contains(err.Error(), "for linux/amd64, not linux/arm64") {
+	if _, err := Unpack(t.Context(), file, t.TempDir(), "linux/arm64", io.Discard); err == nil || !strings.Contains(err.Error(), "for linux/amd64, not linux/arm64") {
 		t.Errorf("another platform: %v", err)
 	}
 }
@@ -142,20 +142,20 @@ func TestOCIArchiveKeepsItsDigestAndPlatforms(t *testing.T) {
 		mutate.IndexAddendum{Add: amd, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: "amd64"}}})
 	index := mutate.AppendManifests(empty.Index, mutate.IndexAddendum{Add: both, Descriptor: v1.Descriptor{Annotations: map[string]string{"org.opencontainers.image.ref.name": "localhost/app:1"}}})
 	file := ociArchive(t, index, nil)
-	list, err := Unpack(t.Context(), file, t.TempDir(), "")
+	list, err := Unpack(t.Context(), file, t.TempDir(), "", io.Discard)
 	must(t, err)
 	digest, _ := both.Digest()
 	if len(list) != 1 || list[0].Digest != digest.String() || len(list[0].Blobs) != 9 || !slices.Equal(list[0].Names, []string{"localhost/app:1"}) || len(list[0].Platforms) != 2 {
 		t.Errorf("images = %+v, want only localhost/app:1 with digest %s, 9 blobs and 2 platforms", list, digest)
 	}
 	whole(t, list[0])
-	list, err = Unpack(t.Context(), file, t.TempDir(), "linux/amd64")
+	list, err = Unpack(t.Context(), file, t.TempDir(), "linux/amd64", io.Discard)
 	must(t, err)
 	digest, _ = amd.Digest()
 	if list[0].Digest != digest.String() || len(list[0].Blobs) != 4 {
 		t.Errorf("one platform: %+v", list)
 	}
-	if _, err := Unpack(t.Context(), file, t.TempDir(), "linux/riscv64"); err == nil {
+	if _, err := Unpack(t.Context(), file, t.TempDir(), "linux/riscv64", io.Discard); err == nil {
 		t.Error("a platform that is not in it")
 	}
 	damaged := ociArchive(t, index, func(name string, b []byte) []byte {
@@ -164,7 +164,7 @@ func TestOCIArchiveKeepsItsDigestAndPlatforms(t *testing.T) {
 		}
 		return b
 	})
-	if _, err := Unpack(t.Context(), damaged, t.TempDir(), ""); err == nil || !strings.Contains(err.Error(), "is damaged") {
+	if _, err := Unpack(t.Context(), damaged, t.TempDir(), "", io.Discard); err == nil || !strings.Contains(err.Error(), "is damaged") {
 		t.Errorf("damaged: %v", err)
 	}
 }
@@ -210,7 +210,7 @@ func TestDocker25ArchiveIsAccepted(t *testing.T) {
 		must(t, w.Close())
 		file := filepath.Join(t.TempDir(), "docker.tar")
 		must(t, os.WriteFile(file, out.Bytes(), 0o600))
-		list, err := Unpack(t.Context(), file, t.TempDir(), "")
+		list, err := Unpack(t.Context(), file, t.TempDir(), "", io.Discard)
 		must(t, err)
 		if len(list) != 1 || !slices.Equal(list[0].Names, []string{"app:1"}) || len(list[0].Blobs) != 2+len(layers) {
 			t.Fatalf("packed %v: %+v", packed, list)
@@ -232,13 +232,13 @@ func TestCompressedArchiveIsReadAndOtherFilesAreRefused(t *testing.T) {
 	must(t, errors.Join(err, z.Close()))
 	file := filepath.Join(t.TempDir(), "x")
 	must(t, os.WriteFile(file, packed.Bytes(), 0o600))
-	list, err := Unpack(t.Context(), file, t.TempDir(), "linux/arm64")
+	list, err := Unpack(t.Context(), file, t.TempDir(), "linux/arm64", io.Discard)
 	if err != nil || len(list) != 1 {
 		t.Errorf("packed: %+v, %v", list, err)
 	}
 	for what, b := range map[string][]byte{"empty": nil, "text": []byte("FROM scratch"), "cut off": text[:len(text)/2], "other": make([]byte, 10240)} {
 		must(t, os.WriteFile(file, b, 0o600))
-		if _, err := Unpack(t.Context(), file, t.TempDir(), ""); err == nil {
+		if _, err := Unpack(t.Context(), file, t.TempDir(), "", io.Discard); err == nil {
 			t.Errorf("%s is taken for an archive", what)
 		}
 	}
@@ -247,7 +247,7 @@ func TestCompressedArchiveIsReadAndOtherFilesAreRefused(t *testing.T) {
 func TestImageWithoutAnOperatingSystemIsRefused(t *testing.T) {
 	image, err := random.Image(100, 1)
 	must(t, err)
-	_, err = Unpack(t.Context(), dockerArchive(t, map[string]v1.Image{"app:1": image}), t.TempDir(), "")
+	_, err = Unpack(t.Context(), dockerArchive(t, map[string]v1.Image{"app:1": image}), t.TempDir(), "", io.Discard)
 	if err == nil || !strings.Contains(err.Error(), "names no operating system") {
 		t.Errorf("got %v", err)
 	}

@@ -231,7 +231,7 @@ func readLayer(ctx context.Context, file string, do func(entry int, h *tar.Heade
 		return err
 	}
 	defer f.Close()
-	buffered := bufio.NewReaderSize(reader{ctx, f}, 64<<10)
+	buffered := bufio.NewReaderSize(seekableFile{f, ctx}, 64<<10)
 	magic, _ := buffered.Peek(4) // a later read fails too
 	var plain io.Reader = buffered
 	if bytes.HasPrefix(magic, []byte{0x1f, 0x8b}) {

@@ -47,7 +47,7 @@ func layerOf(t *testing.T, entries ...string) v1.Layer {
 
 // throughCluster returns an image after it has been pushed, written by a master and unpacked again.
 func throughCluster(t *testing.T, image v1.Image) Image {
-	pushed, err := Unpack(t.Context(), dockerArchive(t, map[string]v1.Image{"app:1": image}), t.TempDir(), "")
+	pushed, err := Unpack(t.Context(), dockerArchive(t, map[string]v1.Image{"app:1": image}), t.TempDir(), "", io.Discard)
 	must(t, err)
 	var record workload.Image
 	for _, b := range slices.Backward(pushed[0].Blobs) {
@@ -57,7 +57,7 @@ func throughCluster(t *testing.T, image v1.Image) Image {
 	must(t, Write(&out, record, func(digest string) (io.ReadSeekCloser, error) { return os.Open(pushed[0].file(digest)) }))
 	file := filepath.Join(t.TempDir(), "image.tar")
 	must(t, os.WriteFile(file, out.Bytes(), 0o600))
-	exported, err := Unpack(t.Context(), file, t.TempDir(), "")
+	exported, err := Unpack(t.Context(), file, t.TempDir(), "", io.Discard)
 	must(t, err)
 	return exported[0]
 }
