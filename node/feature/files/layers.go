@@ -1,7 +1,6 @@
 package files
 
 import (
-	"archive/tar"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -66,7 +65,7 @@ func (f *Files) unpackLayers(ctx context.Context, u fileUse, dir string) error {
 		return err
 	}
 	defer root.Close()
-	x := &extractor{root, min(list.Bytes, workload.MaxLayeredBytes), workload.MaxLayeredFiles, map[string]*tar.Header{}}
+	x := newExtractor(root, min(list.Bytes, workload.MaxLayeredBytes), workload.MaxLayeredFiles)
 	for _, digest := range list.Digests {
 		if err := f.addLayer(ctx, x, digest); err != nil {
 			return err

@@ -98,6 +98,16 @@ type extractor struct {
 	files int
 	// dirs has the directories, whose attributes are set last.
 	dirs map[string]*tar.Header
+	// parent is the directory of the previous entry, and parentName its path. Most entries share it.
+	parent     *os.Root
+	parentName string
+	buffer     []byte
+}
+
+func newExtractor(root *os.Root, maxBytes int64, maxFiles int) *extractor {
+	return &extractor{
+		root: root, bytes: maxBytes, files: maxFiles, dirs: map[string]*tar.Header{}, buffer: make([]byte, 32<<10),
+	}
 }
 
 // extract unpacks a tar.gz archive.
@@ -107,7 +117,7 @@ func extract(dir string, content []byte) error {
 		return err
 	}
 	defer root.Close()
-	x := &extractor{root, workload.MaxDirectoryBytes, workload.MaxDirectoryFiles, map[string]*tar.Header{}}
+	x := newExtractor(root, workload.MaxDirectoryBytes, workload.MaxDirectoryFiles)
 	if err := x.archive(bytes.NewReader(content)); err != nil {
 		return err
 	}
@@ -119,6 +129,7 @@ func (x *extractor) archive(compressed io.Reader) error {
 	if err != nil {
 		return err
 	}
+	defer x.closeParent()
 	for archive := tar.NewReader(plain); ; {
 		h, err := archive.Next()
 		if err == io.EOF {
@@ -137,8 +148,29 @@ func (x *extractor) archive(compressed io.Reader) error {
 	}
 }
 
+// openParent creates and opens the directory of an entry, unless it is open.
+func (x *extractor) openParent(name string) (err error) {
+	if x.parent != nil && x.parentName == name {
+		return nil
+	}
+	x.closeParent()
+	if err := x.root.MkdirAll(name, 0o700); err != nil {
+		return err
+	}
+	x.parentName = name
+	x.parent, err = x.root.OpenRoot(name)
+	return err
+}
+
+func (x *extractor) closeParent() {
+	if x.parent != nil {
+		_ = x.parent.Close() // read-only
+		x.parent = nil
+	}
+}
+
 func (x *extractor) entry(h *tar.Header, content io.Reader) error {
-	switch err := x.root.MkdirAll(path.Dir(h.Name), 0o700); {
+	switch err := x.openParent(path.Dir(h.Name)); {
 	case err != nil:
 		return err
 	case h.Typeflag == tar.TypeDir:
@@ -149,24 +181,26 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) error {
 	case h.Typeflag != tar.TypeReg:
 		return fmt.Errorf("%.200q is not a file, directory or symbolic link", h.Name)
 	}
-	file, err := disk.OpenIn(x.root, h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	name := path.Base(h.Name)
+	file, err := disk.OpenIn(x.parent, name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(file, content)
-	return cmp.Or(err, x.attributes(h.Name, h), file.Close())
+	withoutReadFrom := struct{ io.Writer }{file} // that method allocates a buffer for each file
+	_, err = io.CopyBuffer(withoutReadFrom, content, x.buffer)
+	return cmp.Or(err, setAttributes(x.parent, name, h), file.Close())
 }
 
-// attributes sets the owner last, because the daemon cannot change another user's file.
-func (x *extractor) attributes(name string, h *tar.Header) error {
-	err := x.root.Chmod(name, fs.FileMode(h.Mode).Perm())
+// setAttributes sets the owner last, because the daemon cannot change another user's file.
+func setAttributes(in *os.Root, name string, h *tar.Header) error {
+	err := in.Chmod(name, fs.FileMode(h.Mode).Perm())
 	if h.ModTime.Unix() > 0 {
-		_ = x.root.Chtimes(name, h.ModTime, h.ModTime) // fails after 2038 on a 32-bit node
+		_ = in.Chtimes(name, h.ModTime, h.ModTime) // fails after 2038 on a 32-bit node
 	}
 	if err != nil || os.Geteuid() != 0 {
 		return err
 	}
-	return x.root.Lchown(name, h.Uid, h.Gid)
+	return in.Lchown(name, h.Uid, h.Gid)
 }
 
 // finish sets the attributes of the directories.
@@ -181,7 +215,7 @@ func (x *extractor) finish() error {
 			h.Uid, h.Gid = 0, 0
 			h.Mode |= 0o111
 		}
-		return x.attributes(name, h)
+		return setAttributes(x.root, name, h)
 	})
 }
 

@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/node/workload/tree"
 )
 
 // Limits on an Import.
@@ -59,6 +58,11 @@ type archive struct {
 
 // walk calls visit for each entry. It follows no links except in rel itself, which must not leave the project.
 func (a archive) walk(visit func(h *tar.Header, file string) error) error {
+	return a.walkSome(func(string) bool { return true }, visit)
+}
+
+// walkSome is like walk, but visits only the wanted names. The others cost no system call.
+func (a archive) walkSome(wanted func(name string) bool, visit func(h *tar.Header, file string) error) error {
 	dir, dirErr := filepath.EvalSymlinks(a.dir)
 	top, err := filepath.EvalSymlinks(filepath.Join(a.dir, a.rel))
 	if err = cmp.Or(dirErr, err); err != nil {
@@ -80,7 +84,13 @@ func (a archive) walk(visit func(h *tar.Header, file string) error) error {
 		case file == top && !d.IsDir():
 			name = ownName(a.rel)
 		}
-		link, _ := os.Readlink(file) // empty unless it is a link
+		if !wanted(name) {
+			return nil
+		}
+		var link string
+		if d.Type() == fs.ModeSymlink {
+			link, _ = os.Readlink(file) // empty if it has just been replaced
+		}
 		info, err := d.Info()
 		if err != nil {
 			return err
@@ -101,7 +111,9 @@ func (a archive) walk(visit func(h *tar.Header, file string) error) error {
 		if info, err := os.Stat(filepath.Join(dir, rel)); err == nil && !info.IsDir() {
 			h.Typeflag = tar.TypeReg
 		}
-		err = cmp.Or(err, visit(h, ""))
+		if wanted(h.Name) {
+			err = cmp.Or(err, visit(h, ""))
+		}
 	}
 	return err
 }
@@ -116,6 +128,12 @@ func (a archive) measure(maxBytes int64, maxFiles int) (size int64, err error) {
 	return size, err
 }
 
+// isLarge reports whether the files exceed the limits of a secret before their compression.
+func (a archive) isLarge() bool {
+	_, err := a.measure(workload.MaxDirectoryBytes, workload.MaxDirectoryFiles)
+	return errors.Is(err, errTooLarge)
+}
+
 // importSize is measure with the limits of an Import.
 func (a archive) importSize() (int64, error) {
 	size, err := a.measure(maxImportBytes, maxImportFiles)
@@ -125,43 +143,13 @@ func (a archive) importSize() (int64, error) {
 	return size, err
 }
 
-// list describes the files.
-func (a archive) list() (tree.Tree, error) { return a.listBesides(nil) }
-
-// listBesides is like list, but does not read a file that still has the size, time and mode of its entry in known.
-func (a archive) listBesides(known tree.Tree) (tree.Tree, error) {
-	files := tree.Tree{}
-	return files, a.walk(func(h *tar.Header, file string) error {
-		if h.Size == 0 {
-			return files.Add(h, bytes.NewReader(nil))
-		}
-		e := known[h.Name]
-		unchanged := e.Size == h.Size && e.Time == h.ModTime.Unix() && int64(e.Mode) == h.Mode&0o7777
-		if e.IsFile() && unchanged {
-			files[h.Name] = e
-			return nil
-		}
-		f, err := os.Open(file)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		return files.Add(h, f)
-	})
-}
-
 func (a archive) write(w io.Writer) error {
-	return a.writeSome(w, func(*tar.Header) bool { return true })
+	return a.writeSome(w, func(string) bool { return true })
 }
 
-func (a archive) writeSome(w io.Writer, wanted func(*tar.Header) bool) error {
+func (a archive) writeSome(w io.Writer, wanted func(name string) bool) error {
 	out := tar.NewWriter(w)
-	err := a.walk(func(h *tar.Header, file string) error {
-		if !wanted(h) {
-			return nil
-		}
-		return a.add(out, h, file)
-	})
+	err := a.walkSome(wanted, func(h *tar.Header, file string) error { return a.add(out, h, file) })
 	if err != nil {
 		return err
 	}
@@ -173,7 +161,7 @@ func (a archive) add(out *tar.Writer, h *tar.Header, file string) error {
 	if err := out.WriteHeader(h); err != nil || h.Size == 0 {
 		return err
 	}
-	f, err := os.Open(file)
+	f, err := openFile(file)
 	if err != nil {
 		return err
 	}

@@ -56,6 +56,8 @@ type Options struct {
 	Past func(app string) Past
 	// Deployed, if set, makes Load return the Project. Its result supplies what a fetched project lacks.
 	Deployed func(app string) Deployed
+	// Reading, if set, is called with each large path of the project before its files are read.
+	Reading func(source string)
 	// Build also builds services that specify an image.
 	Build bool
 	// Within, if set, confines file reads to this directory. It must be absolute and free of symlinks, and contain Dir,
@@ -141,6 +143,7 @@ func Load(ctx context.Context, o Options) (Result, error) {
 		keep:     o.Keep,
 		past:     o.Past,
 		buildAll: o.Build,
+		reading:  o.Reading,
 		uploaded: map[string]string{},
 	}
 	p.askDeployed = o.Deployed
@@ -201,6 +204,7 @@ type project struct {
 	opts     *loader.Options
 	details  types.ConfigDetails
 	inputs   inputs
+	reading  func(source string)
 	// stdin is the text of the Compose file from standard input.
 	stdin string
 	// mountSources has the sources of mounts as the files spell them, before compose-go makes them absolute. It omits

@@ -20,6 +20,7 @@ import (
 func (s *service) uploadDirectory(target, rel string) error {
 	files := archive{dir: s.dir, rel: rel, hollow: s.space.nested(rel), adjust: normalize}
 	name := s.archiveName(rel)
+	s.announceReading(files)
 	size, err := files.layeredSize()
 	if err != nil {
 		return err

@@ -1,7 +1,6 @@
 package compose
 
 import (
-	"archive/tar"
 	"bufio"
 	"cmp"
 	"compress/gzip"
@@ -51,9 +50,9 @@ func (w Writable) Write(out io.Writer, changed tree.Tree) error {
 	}
 	buffered := bufio.NewWriterSize(out, streamproto.MaxPiece)
 	compressed, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the level is valid
-	err := w.files.writeSome(compressed, func(h *tar.Header) bool {
-		_, ok := changed[h.Name]
-		return ok || h.Name == "." || w.Files["."].Sum != tree.Dir
+	err := w.files.writeSome(compressed, func(name string) bool {
+		_, ok := changed[name]
+		return ok || name == "." || w.Files["."].Sum != tree.Dir
 	})
 	if err != nil {
 		return err
@@ -165,6 +164,7 @@ func (s *service) addWritable(root, target string, current bool) (secret string,
 		s.writable = append(s.writable, w)
 		return "", nil
 	}
+	s.announceReading(w.files)
 	content, err := w.files.secret()
 	var size int64
 	if err == nil {

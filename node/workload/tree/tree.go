@@ -5,6 +5,7 @@ import (
 	"bufio"
 	"bytes"
 	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -47,14 +48,15 @@ func EntryOf(h *tar.Header, content io.Reader) (Entry, error) {
 		e.Sum = fmt.Sprintf("link%.16x", sha256.Sum256([]byte(h.Linkname)))
 		e.Mode = 0
 	case tar.TypeReg:
-		buffered := bufio.NewReaderSize(content, 8<<10)
+		withoutWriteTo := struct{ io.Reader }{content} // that method of a file would allocate another buffer
+		buffered := bufio.NewReaderSize(withoutWriteTo, int(min(max(h.Size, 8<<10), 64<<10)))
+		head, _ := buffered.Peek(8 << 10)        // an error recurs below
+		e.Binary = bytes.IndexByte(head, 0) >= 0 // as Git decides
 		sum := sha256.New()
-		head, _ := buffered.Peek(buffered.Size()) // an error recurs below
-		e.Binary = bytes.IndexByte(head, 0) >= 0  // as Git decides
-		if _, err := io.Copy(sum, buffered); err != nil {
+		if _, err := buffered.WriteTo(sum); err != nil {
 			return e, err
 		}
-		e.Sum = fmt.Sprintf("%.16x", sum.Sum(nil))
+		e.Sum = hex.EncodeToString(sum.Sum(nil)[:16])
 	default:
 		e.Sum = "special"
 	}
@@ -73,7 +75,9 @@ func (e Entry) identity() string {
 }
 
 // Same reports whether two entries have the same content, and are equally executable and private.
-func (e Entry) Same(o Entry) bool { return e.identity() == o.identity() }
+func (e Entry) Same(o Entry) bool {
+	return e.Sum == o.Sum && (e.Sum == Dir || e.Mode&significantMode == o.Mode&significantMode)
+}
 
 // Tree has the entries of a directory by their relative path. "." is the directory itself, or else a single file.
 type Tree map[string]Entry

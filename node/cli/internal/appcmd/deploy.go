@@ -231,6 +231,7 @@ func (a *Commands) readCompose(c *ucli.Context, conn *client.HTTP, files []strin
 		homeErr = cmp.Or(homeErr, err)
 		return home
 	}
+	o.Reading = func(source string) { a.Step("reading " + source) }
 	read, err := compose.Load(c.Context, o)
 	if deployedFromHere(c.Context, conn, o, read) {
 		o.Dir = "."
