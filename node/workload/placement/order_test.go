@@ -56,6 +56,29 @@ func TestDependencyRunsUntilItsDependentHasStopped(t *testing.T) {
 	}
 }
 
+func TestDeployAfterRemovalKeepsTheStopOrder(t *testing.T) {
+	for name, turnsBetween := range map[string]int{"at once": 0, "a moment later": 2} {
+		t.Run(name, func(t *testing.T) {
+			s := recorderAndDatabase(pinnedTo("board2"))
+			old := planned(t, s.boards["n-1"], "db").ID
+			s.remove("home")
+			s.turns(turnsBetween)
+			s.deploy(s.revisions["home"][0])
+			record := s.records["home"]
+			record.FirstRevision = record.Revision
+			s.records["home"] = record
+
+			s.turns(11 - turnsBetween)
+			same(t, "db while the recorder stops", s.on("home", "db"), "1@board1")
+			same(t, "its instance", planned(t, s.boards["n-1"], "db").ID, old)
+			s.turns(30)
+			same(t, "db afterward", s.on("home", "db"), "1@board1")
+			same(t, "its revision", planned(t, s.boards["n-1"], "db").Revision, 2)
+			same(t, "rollout", s.rollouts["home"].State, workload.RolloutDone)
+		})
+	}
+}
+
 func TestDrainKeepsDependencyUntilMovedDependentHasStopped(t *testing.T) {
 	s := newSim(board(1, 1024))
 	recorder := service("recorder", "v1", 1, dependsOn("db", workload.ConditionStarted))

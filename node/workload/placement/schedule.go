@@ -191,7 +191,9 @@ func newPlanner(s Situation) *planner {
 	}
 	targets := inOrder(s.Targets, func(a, b *Target) int { return cmp.Compare(a.Record.Name, b.Record.Name) })
 	for _, t := range targets {
-		p.newApp(*t)
+		if !p.awaitsPredecessor(t.Record) {
+			p.newApp(*t)
+		}
 	}
 	p.findProtected()
 	p.group()

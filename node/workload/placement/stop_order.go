@@ -46,6 +46,36 @@ func (p *planner) leavesLater(it *item) bool {
 	return it.runs() && slices.ContainsFunc(s.app.services, holdsUp) && p.awaitsStop(it)
 }
 
+// awaitsPredecessor reports whether a removed app of the same name is still stopping its services in order. The new app
+// is left out of the schedule until then, because its instances would take the place of those that must keep running.
+func (p *planner) awaitsPredecessor(r workload.AppRecord) bool {
+	if r.FirstRevision == 0 {
+		return false
+	}
+	var running, needed []string // services
+	for _, b := range p.boards {
+		for n := range b.Assigned {
+			i := &b.Assigned[n]
+			if i.App != r.Name {
+				continue
+			}
+			if i.Revision >= r.FirstRevision { // the new app has begun, and must never be taken for the removed one
+				return false
+			}
+			if b.Lost {
+				continue
+			}
+			if !i.Stopped && b.Statuses[i.ID].State.Runs() {
+				running = append(running, i.Service)
+			}
+			for _, d := range i.DependsOn {
+				needed = append(needed, d.Service)
+			}
+		}
+	}
+	return slices.ContainsFunc(running, func(service string) bool { return slices.Contains(needed, service) })
+}
+
 // dependentsStopping reports whether a container that depends on s, directly or not, is due to stop and still runs.
 func (p *planner) dependentsStopping(s *service) bool {
 	waits := false // there is no early return, because a timer lasts only while every schedule reads it
