@@ -14,8 +14,7 @@ import (
 const (
 	// Kind is the first byte of the message that offers an address to another node. The address follows.
 	Kind = 'h'
-	// offerTimeout limits the time to drain and to send all offers, so that shutdown does not wait for a lost node. It
-	// is also the time after which a client repeats its connection request.
+	// offerTimeout limits the time to send all offers, so that shutdown does not wait for a lost node.
 	offerTimeout = time.Second
 	// overlap is how long a node keeps an address after offering it, so that clients always reach one of the two nodes.
 	overlap = 300 * time.Millisecond
@@ -61,39 +60,58 @@ func successor(plan workload.ClusterNetwork, a workload.SharedAddress, hears fun
 	return ""
 }
 
-// handOver offers this node's addresses to their successors. A successor that misses the offer, such as an older
-// release, takes over once this node has left the mesh.
-func (m *Manager) handOver(ctx context.Context) error {
+// offer is the handover of an address to a node.
+type offer struct {
+	address netip.Addr
+	to      string
+}
+
+// dueOffers returns the addresses that this node hands over when its daemon stops.
+func (m *Manager) dueOffers() (offers []offer) {
 	m.mu.Lock()
 	plan := m.plan
 	held := m.assigned
 	m.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, offerTimeout)
-	defer cancel()
-	var offered []netip.Addr
-	var errs []error
 	for _, a := range plan.Addresses {
-		to := successor(plan, a, m.opts.Hears)
-		if to == "" || !slices.Contains(held, a.Address) {
-			continue
+		if to := successor(plan, a, m.opts.Hears); to != "" && slices.Contains(held, a.Address) {
+			offers = append(offers, offer{address: a.Address, to: to})
 		}
-		if len(offered) == 0 {
-			draining, cancel := context.WithTimeout(ctx, offerTimeout/2)
-			errs = append(errs, m.opts.Drain(draining))
-			cancel()
-		}
-		if err := m.opts.Send(ctx, to, append([]byte{Kind}, a.Address.AsSlice()...)); err != nil {
-			errs = append(errs, fmt.Errorf("cannot offer %s: %w", a.Address, err))
-		}
-		offered = append(offered, a.Address) // even after an error, since the offer may still arrive
-		m.opts.Logger.Info("handing over cluster address", "address", a.Address, "to", to)
 	}
-	if len(offered) == 0 {
+	return offers
+}
+
+// drain lets the websites finish their requests. That can take longer than an address lives, so the addresses are
+// still managed meanwhile.
+func (m *Manager) drain(ctx context.Context) error {
+	draining, done := context.WithCancel(ctx)
+	result := make(chan error, 1)
+	go func() {
+		defer done()
+		result <- m.opts.Drain(ctx)
+	}()
+	m.manage(draining)
+	return <-result
+}
+
+// handOver offers this node's addresses to their successors. A successor that misses the offer, such as an older
+// release, takes over once this node has left the mesh.
+func (m *Manager) handOver(ctx context.Context) error {
+	if len(m.dueOffers()) == 0 {
 		return nil
 	}
+	errs := []error{m.drain(ctx)}
+	ctx, cancel := context.WithTimeout(ctx, offerTimeout)
+	defer cancel()
+	offers := m.dueOffers() // the plan or the reachable nodes may have changed
+	for _, o := range offers {
+		if err := m.opts.Send(ctx, o.to, append([]byte{Kind}, o.address.AsSlice()...)); err != nil {
+			errs = append(errs, fmt.Errorf("cannot offer %s: %w", o.address, err))
+		}
+		m.opts.Logger.Info("handing over cluster address", "address", o.address, "to", o.to)
+	}
 	time.Sleep(overlap)
-	for _, a := range offered {
-		errs = append(errs, release(a))
+	for _, o := range offers { // even after an error, since the offer may still arrive
+		errs = append(errs, release(o.address))
 	}
 	have, err := assignedHere()
 	m.setAssigned(have)

@@ -35,7 +35,7 @@ type Options struct {
 	Hears func(node string) bool
 	// Send delivers a message to Manager.Receive on another node.
 	Send func(ctx context.Context, node string, message []byte) error
-	// Drain lets the websites finish their requests before the first handover.
+	// Drain lets the websites finish their requests before the first handover. It must limit its own duration.
 	Drain func(context.Context) error
 	// OnChange is called when the set of addresses that this node holds changes. It must not block.
 	OnChange func()
@@ -106,6 +106,15 @@ func (m *Manager) Assigned() []netip.Addr {
 // Run manages the addresses until ctx is canceled. It then hands over those that need the daemon. The others remain for
 // a few seconds, in case the daemon is restarting.
 func (m *Manager) Run(ctx context.Context) error {
+	m.manage(ctx)
+	if err := m.handOver(context.WithoutCancel(ctx)); err != nil {
+		m.opts.Logger.Warn("cluster address handover failed", "error", err)
+	}
+	return nil
+}
+
+// manage reconciles the addresses until ctx is canceled.
+func (m *Manager) manage(ctx context.Context) {
 	taken := map[netip.Addr]*wait{}
 	for {
 		again, err := m.reconcile(ctx, taken)
@@ -121,10 +130,7 @@ func (m *Manager) Run(ctx context.Context) error {
 		case <-m.wake:
 		case <-timer:
 		case <-ctx.Done():
-			if err := m.handOver(context.WithoutCancel(ctx)); err != nil {
-				m.opts.Logger.Warn("cluster address handover failed", "error", err)
-			}
-			return nil
+			return
 		}
 	}
 }

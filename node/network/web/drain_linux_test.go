@@ -11,60 +11,109 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
-// TestDrainAsRoot checks that a drain closes idle connections, waits for a request in progress, and neither accepts nor refuses
-// new clients.
-func TestDrainAsRoot(t *testing.T) {
+// drainSite is a proxy in front of a service that holds each request until the test releases it.
+type drainSite struct {
+	*testing.T
+	front *front
+	// arrived receives a channel for each request, whose close releases it.
+	arrived chan chan struct{}
+	drained chan error
+}
+
+func newDrainSite(t *testing.T, limits drainLimits) *drainSite {
 	if os.Geteuid() != 0 {
 		t.Skip("recent kernels require CAP_NET_ADMIN for a filter on a TCP socket")
 	}
-	arrived, finish := make(chan struct{}), make(chan struct{})
+	d := &drainSite{T: t, arrived: make(chan chan struct{}, 1), drained: make(chan error, 1)}
 	service := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		close(arrived)
+		release := make(chan struct{})
+		d.arrived <- release
 		select {
-		case <-finish:
+		case <-release:
 		case <-r.Context().Done():
 		}
 	}))
-	defer service.Close()
+	t.Cleanup(service.Close)
 	s := New(Options{HTTP: "127.0.0.1:0", HTTPS: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)})
+	s.drain = limits
 	s.Set(map[string]Route{"shop": {To: at(service.Listener)}})
-	f := s.open()
-	defer f.close()
-	if err := f.listen(t.Context()); err != nil {
+	d.front = s.open()
+	t.Cleanup(d.front.close)
+	if err := d.front.listen(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	request := func(host string) *bufio.Reader {
-		c, err := net.Dial("tcp", f.http.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { c.Close() })
-		fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: %s\r\n\r\n", host)
-		return bufio.NewReader(c)
+	return d
+}
+
+func (d *drainSite) request(host string) *bufio.Reader {
+	c, err := net.Dial("tcp", d.front.http.Addr().String())
+	if err != nil {
+		d.Fatal(err)
 	}
-	idle, busy := request("unknown"), request("shop")
-	<-arrived
-	drained := make(chan error, 1)
-	go func() { drained <- s.Drain(t.Context()) }()
-	s.surrender <- f
+	d.Cleanup(func() { c.Close() })
+	fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: %s\r\n\r\n", host)
+	return bufio.NewReader(c)
+}
+
+// hold sends a request to the service. finish releases it and checks its response.
+func (d *drainSite) hold() (finish func()) {
+	response := d.request("shop")
+	release := <-d.arrived
+	return func() {
+		d.Helper()
+		if len(d.drained) > 0 {
+			d.Error("Drain did not wait for the request")
+		}
+		close(release)
+		if r, err := http.ReadResponse(response, nil); err != nil || r.StatusCode != http.StatusOK {
+			d.Errorf("the request got %v, %v", r, err)
+		}
+	}
+}
+
+// drain starts a drain, and returns once that has closed an idle connection.
+func (d *drainSite) drain() {
+	idle := d.request("unknown")
+	if _, err := idle.Peek(1); err != nil {
+		d.Fatal(err)
+	}
+	go func() { d.drained <- d.front.s.Drain(d.Context()) }()
+	d.front.s.surrender <- d.front
 	if _, err := io.ReadAll(idle); err != nil {
-		t.Errorf("the idle connection ended with %v", err)
+		d.Errorf("the idle connection ended with %v", err)
 	}
-	for _, l := range []net.Listener{f.http, f.https} {
-		if _, err := net.DialTimeout("tcp", l.Addr().String(), 100*time.Millisecond); !os.IsTimeout(err) {
-			t.Fatalf("a new client got %v, want a timeout", err)
-		}
+}
+
+func TestDrainFinishesRequestsBeforeAndAfterItIgnoresClientsAsRoot(t *testing.T) {
+	d := newDrainSite(t, drainLimits{serve: time.Hour, finish: time.Hour})
+	finishFirst := d.hold()
+	d.drain()
+	finishSecond := d.hold()
+	finishFirst()
+	for _, l := range []net.Listener{d.front.http, d.front.https} {
+		runtest.Until(t, "a new client is neither accepted nor refused", func() bool {
+			c, err := net.DialTimeout("tcp", l.Addr().String(), 100*time.Millisecond)
+			if err == nil {
+				c.Close()
+			}
+			return os.IsTimeout(err)
+		})
 	}
-	if len(drained) > 0 {
-		t.Error("Drain did not wait for the request")
+	finishSecond()
+	if err := <-d.drained; err != nil {
+		t.Error(err)
 	}
-	close(finish)
-	if r, err := http.ReadResponse(busy, nil); err != nil || r.StatusCode != http.StatusOK {
-		t.Errorf("the request in progress got %v, %v", r, err)
-	}
-	if err := <-drained; err != nil {
+}
+
+func TestDrainDoesNotIgnoreClientsForAnEndlessRequestAsRoot(t *testing.T) {
+	d := newDrainSite(t, drainLimits{begin: time.Hour, finish: time.Hour})
+	d.hold()
+	d.drain()
+	if err := <-d.drained; err != nil {
 		t.Error(err)
 	}
 }

@@ -15,7 +15,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/cenkalti/backoff/v7"
@@ -60,6 +59,7 @@ type Server struct {
 	wake chan struct{} // capacity 1
 	// surrender passes the front, or nil, from Run to Drain.
 	surrender chan *front
+	drain     drainLimits
 	forward   http.Handler
 	// loginProxy holds the settings for the questions to login services. Each question uses a copy.
 	loginProxy *httputil.ReverseProxy
@@ -79,6 +79,7 @@ type Server struct {
 // New returns a Server. Call Run to start it.
 func New(o Options) *Server {
 	s := &Server{opts: o, wake: make(chan struct{}, 1), surrender: make(chan *front), guard: newGuard()}
+	s.drain = defaultDrainLimits()
 	s.transport = newTransport(s.current)
 	s.forward = forwarder(s.transport, o.Logger)
 	s.loginProxy = forwarder(s.transport, o.Logger)
@@ -185,8 +186,7 @@ type front struct {
 	end     context.CancelFunc
 	// http and https are nil until the port is open.
 	http, https net.Listener
-	clients     atomic.Int32
-	left        chan struct{} // capacity 1
+	clients     *clients
 }
 
 func (s *Server) open() *front {
@@ -196,7 +196,7 @@ func (s *Server) open() *front {
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true) // gRPC without TLS
-	f := &front{s: s, end: end, left: make(chan struct{}, 1), server: &http.Server{
+	f := &front{s: s, end: end, clients: newClients(), server: &http.Server{
 		Handler: s, ReadHeaderTimeout: headTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHead,
 		TLSConfig: &tls.Config{
 			GetCertificate: s.certificate,
@@ -213,7 +213,7 @@ func (s *Server) open() *front {
 		Protocols:   protocols,
 		ErrorLog:    slog.NewLogLogger(s.opts.Logger.Handler(), slog.LevelDebug),
 	}}
-	f.server.ConnState = f.count
+	f.server.ConnState = f.clients.track
 	return f
 }
 
