@@ -172,7 +172,7 @@ func (o Overrides) replicasOf(service string) replicas {
 		if s.Replicas == count.current {
 			continue
 		}
-		// The oldest revision that is kept may be a scale of any service. Only its reason then tells which.
+		// The oldest revision that is kept may be a scale of any service. Only its reason then shows which.
 		isFirst := count.current == unknownCount
 		scalesService := isScale(r) && (!isFirst || namesService(r, service))
 		if scalesService {
