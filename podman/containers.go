@@ -176,6 +176,9 @@ func (e *Engine) inspect(ctx context.Context, id string, listed *row, limit time
 			c.CutOff, err = e.cutOff(ctx, c.ID, limit)
 		}
 	}
+	if err == nil {
+		e.lastKnown.save(c)
+	}
 	return c, err
 }
 

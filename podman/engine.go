@@ -36,6 +36,7 @@ type Engine struct {
 	log          *slog.Logger
 	limits       Timeouts
 	usable       func() error
+	managed      func(name string) bool
 	own          ownCache
 	platform     atomic.Pointer[Platform] // set by Info
 	conn         *bindings.Connection
@@ -46,6 +47,7 @@ type Engine struct {
 
 	graphRoot atomic.Value // a string, set by Info
 
+	lastKnown      lastKnown
 	containerLocks locks[Container]
 	volumeLocks    locks[Volume]
 	shares         sync.Map      // the Volume values that rememberShare has kept, by name
@@ -69,6 +71,8 @@ func New(o Options) (*Engine, error) {
 		log:         o.Logger,
 		limits:      o.Timeouts,
 		usable:      o.Usable,
+		managed:     o.Managed,
+		lastKnown:   lastKnown{dir: o.StateDir},
 		suspectDown: make(chan struct{}, 1),
 	}
 	e.unlocked = make(chan struct{}, 1)
@@ -118,6 +122,22 @@ func (e *Engine) Info(ctx context.Context) (Info, error) {
 		e.platform.Store(&Platform{OS: info.Host.OS, Architecture: info.Host.Arch, Variant: info.Host.Variant})
 	}
 	return info, err
+}
+
+// ownPlatform returns the platform of Podman's machine.
+func (e *Engine) ownPlatform(ctx context.Context) (Platform, error) {
+	if known := e.platform.Load(); known != nil {
+		return *known, nil
+	}
+	if len(e.Locked()) > 0 { // Info would wait for the locked container
+		r := request{op: "get Podman's version", path: "/version"}
+		version, err := fetch(ctx, e, r, decodeJSON[struct{ OS, Arch string }])
+		return Platform{OS: version.OS, Architecture: version.Arch}, err
+	}
+	if _, err := e.Info(ctx); err != nil {
+		return Platform{}, err
+	}
+	return *e.platform.Load(), nil
 }
 
 // request describes one API request.
@@ -344,6 +364,12 @@ type Options struct {
 	// Usable returns an error if Podman must not be used yet, for example because its disk is not mounted and it would
 	// start with empty storage. Watch calls it before contacting Podman. Optional.
 	Usable func() error
+	// StateDir is a private directory on an in-memory file system, in which the Engine keeps the last known state of
+	// each container. Watch uses that state if it starts while Podman hangs on a container. Optional.
+	StateDir string
+	// Managed reports whether a container with this name may be the caller's. Watch never leaves such a container out
+	// of its first snapshot. By default, that applies to all.
+	Managed func(name string) bool
 	// Logger logs when Podman goes down or comes up. By default nothing is logged.
 	Logger *slog.Logger
 	// Timeouts overrides the default timeouts.

@@ -340,13 +340,8 @@ func (e *Engine) undoPull(ctx context.Context, ref string, had, pulled Image) {
 
 // wanted parses platform or, if it is empty, returns this machine's platform.
 func (e *Engine) wanted(ctx context.Context, platform string) (want Platform, err error) {
-	if platform == "" && e.platform.Load() == nil {
-		if _, err := e.Info(ctx); err != nil {
-			return want, err
-		}
-	}
 	if platform == "" {
-		want = *e.platform.Load()
+		want, err = e.ownPlatform(ctx)
 	} else {
 		want, err = ParsePlatform(platform)
 	}

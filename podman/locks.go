@@ -7,7 +7,6 @@ import (
 	"errors"
 	"maps"
 	"net/url"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -175,7 +174,7 @@ func noneOf(names []string) string {
 }
 
 // Locked returns the containers on which Watch has found an operation of Podman to hang, sorted by name. They have
-// their last known state, as in List and in snapshots. One that Watch has never seen has only its ID.
+// their last known state, as in List and in snapshots. One that was never inspected has only its ID.
 func (e *Engine) Locked() []Container {
 	locked, _ := e.containerLocks.exclude("id")
 	all := slices.Collect(maps.Values(locked))
@@ -183,15 +182,13 @@ func (e *Engine) Locked() []Container {
 	return all
 }
 
-// findLocked looks for the containers that block the list. New ones are known only from their directories.
+// findLocked looks for the containers that block the list. New ones are known only from their files.
 func (w *watcher) findLocked(ctx context.Context) {
 	e := w.engine
 	candidates := map[string]Container{}
-	entries, _ := os.ReadDir(filepath.Join(e.root, e.storageDir(), "overlay-containers")) // best effort
-	for _, entry := range entries {
-		if isID(entry.Name()) {
-			candidates[entry.Name()] = Container{ID: entry.Name(), State: StateUnknown}
-		}
+	stored := idsIn(filepath.Join(e.root, e.storageDir(), "overlay-containers"))
+	for _, id := range append(stored, e.lastKnown.ids()...) {
+		candidates[id] = e.lastKnown.load(id)
 	}
 	for id, seen := range w.known {
 		candidates[id] = seen.container

@@ -38,8 +38,8 @@ const (
 )
 
 // LogDir keeps containers' logs in a directory on a tmpfs, where they do not wear an SD card. Each log has a
-// subdirectory, which must exist while its container runs: conmon exits if it cannot rotate the log. A LogDir is safe
-// for concurrent use.
+// subdirectory, which must exist while its container runs: conmon exits if it cannot rotate the log. Hidden entries are
+// left alone. A LogDir is safe for concurrent use.
 type LogDir struct {
 	path string
 
@@ -85,7 +85,9 @@ func (d *LogDir) Has(c Container) bool { return filepath.Dir(filepath.Dir(c.LogF
 func (d *LogDir) logs() (paths []string) {
 	entries, _ := os.ReadDir(d.path)
 	for _, e := range entries {
-		paths = append(paths, filepath.Join(d.path, e.Name(), logName))
+		if !strings.HasPrefix(e.Name(), ".") { // no container's name does
+			paths = append(paths, filepath.Join(d.path, e.Name(), logName))
+		}
 	}
 	return paths
 }

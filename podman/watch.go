@@ -192,13 +192,9 @@ func (w *watcher) inspectChanged(ctx context.Context, events map[string]time.Tim
 }
 
 // relist updates the known containers from Podman's list, inspecting only those whose row has changed. Listing blocks
-// while Podman starts a container. The first list waits for that; later ones return ErrTimeout and leave the known
-// containers unchanged.
-func (w *watcher) relist(ctx context.Context) error {
-	limit := w.engine.limits.Act
-	if w.up {
-		limit = w.engine.limits.Call
-	}
+// while Podman starts a container. After limit, it returns ErrTimeout and leaves the known containers unchanged.
+func (w *watcher) relist(ctx context.Context, limit time.Duration) error {
+	saved := w.engine.lastKnown.ids() // before the list, so that it has no container that is newer
 	locked, others := w.engine.containerLocks.exclude("id")
 	rows, err := w.engine.rows(ctx, others, limit)
 	if err != nil {
@@ -238,6 +234,11 @@ func (w *watcher) relist(ctx context.Context) error {
 	for id := range w.known {
 		if !listed[id] {
 			w.forget(id)
+		}
+	}
+	for _, id := range saved {
+		if !listed[id] {
+			w.engine.lastKnown.remove(id)
 		}
 	}
 	return nil
@@ -446,11 +447,16 @@ func (w *watcher) locate(ctx context.Context, t *traces, m mailbox) {
 // refresh updates the known containers and publishes any change. again is true if listing timed out and should be
 // retried. Once listing has been timing out for Timeouts.Act, refresh returns the error.
 func (w *watcher) refresh(ctx context.Context, pending map[string]time.Time, full bool) (again bool, err error) {
-	if full {
-		switch err := w.relist(ctx); {
+	if full && !w.up {
+		if err := w.firstList(ctx); err != nil {
+			return false, err
+		}
+		w.held = time.Time{}
+	} else if full {
+		switch err := w.relist(ctx, w.engine.limits.Call); {
 		case err == nil:
 			w.held = time.Time{}
-		case !w.up || !errors.Is(err, ErrTimeout):
+		case !errors.Is(err, ErrTimeout):
 			return false, err
 		case w.held.IsZero():
 			w.held = time.Now()

@@ -37,6 +37,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/host/netmon"
+	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
@@ -178,6 +179,9 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	engine, err := podman.New(podman.Options{
 		Socket: d.opts.PodmanSocket, Root: d.opts.PodmanFS, Logger: d.opts.Logger,
 		Usable: func() error { return preflight.Mounted(d.opts.PodmanRoot) },
+		// The run directory would not outlast a stop of the service.
+		StateDir: filepath.Join(unit.LogDir(d.opts.RunDir), ".containers"),
+		Managed:  workload.MayBeInstanceID,
 	})
 	if err != nil {
 		return err

@@ -175,6 +175,27 @@ func TestIncompleteReportKeepsKnownInstances(t *testing.T) {
 	}
 }
 
+func TestIncompleteReportKeepsKnownVolumes(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, nil)
+	b := c.ready("one")
+	report := func(complete bool, volumes ...string) []string {
+		t.Helper()
+		r := b.report()
+		r.Complete, r.Volumes = complete, volumes
+		b.send(r)
+		kept, _ := c.reports.Get(b.id)
+		return kept.Value.Volumes
+	}
+	report(true, "piccolo-shop-data")
+	if got := report(false); len(got) != 1 {
+		t.Errorf("without Podman: got %q, want the known volume", got)
+	}
+	if got := report(true); len(got) != 0 {
+		t.Errorf("with Podman: got %q, want none", got)
+	}
+}
+
 // At the shortest heartbeat, the connection of an unplugged node can outlast its lease. In a quiet cluster, only the
 // end of that session then wakes the scheduler.
 func TestExclusiveMovesIfTheSessionOutlastsTheLease(t *testing.T) {

@@ -202,6 +202,9 @@ func (m *Master) Report(ctx context.Context, connection string, r workload.Repor
 			// Keep the last known containers from before Podman and the agent went down.
 			r.Containers = old.Value.Containers
 		}
+		if len(r.Volumes) == 0 { // otherwise their services could start elsewhere, on empty ones
+			r.Volumes = old.Value.Volumes
+		}
 		r.Instances = withUnseen(r.Instances, old.Value.Instances)
 	}
 	s.Said(r.Instances)

@@ -143,6 +143,12 @@ func InstanceID(app, service, slot, hash string) string {
 	return app + "-" + service + "-" + slot + "-" + hex.EncodeToString(sum[:4])
 }
 
+// MayBeInstanceID reports whether a container's name ends like a result of InstanceID.
+func MayBeInstanceID(name string) bool {
+	sum, err := hex.DecodeString(name[strings.LastIndex(name, "-")+1:])
+	return err == nil && len(sum) == 4
+}
+
 // Labels on the containers that Piccolo creates. Piccolo never touches a container unless LabelCluster holds this
 // cluster's ID.
 const (

@@ -86,6 +86,12 @@ func (c *cluster) volumeHangsInPodman() {
 	c.prints(b, "(which mounts nas:/films)", "piccolo alert ls -o json")
 	c.runsOtherApps()
 
+	b.Exec("sh", "-ec", "systemctl stop piccolo; systemctl start piccolo")
+	c.prints(b, "", `test "$(journalctl --namespace +piccolo -u piccolo | grep -c 'podman is up')" = 2`)
+	c.prints(b, "(which mounts nas:/films)", "piccolo alert ls -o json")
+	c.prints(b, "", "! piccolo events | grep 'Podman is not responding'")
+	c.runsOtherApps()
+
 	b.Exec("touch", "/run/answers")
 	c.prints(b, "web 1/1", "piccolo app ls | grep slow")
 	c.piccolo(b, ok(), "app rm slow --yes")
