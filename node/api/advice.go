@@ -75,7 +75,9 @@ func connectionAdvice(self SelfStatus, nodes []topology.Node) []string {
 	return out
 }
 
-func examine(self SelfStatus, config topology.Config, nodes []topology.Node, now time.Time) findings {
+func examine(
+	self SelfStatus, config topology.Config, nodes []topology.Node, switchedOff []string, now time.Time,
+) findings {
 	f := findings{own: connectionAdvice(self, nodes)}
 	switch line := storeAdvice(self, nodes); {
 	case line == "":
@@ -113,6 +115,12 @@ func examine(self SelfStatus, config topology.Config, nodes []topology.Node, now
 	if name := silentMaster(self, nodes); name != "" {
 		survival = "No heartbeat from master " + name + " since this node started. " +
 			"The cluster's fault tolerance will be known shortly."
+	}
+	isMasterToReturn := func(n topology.Node) bool {
+		return n.Role == topology.RoleMaster && slices.Contains(switchedOff, n.ID)
+	}
+	if slices.ContainsFunc(nodes, isMasterToReturn) { // the advice would be to replace it
+		survival = ""
 	}
 	if survival != "" && storeAdvice(self, nodes) == "" && self.Mode != "Offline" && self.Mode != "Removed" {
 		f.general = append(f.general, survival)

@@ -70,6 +70,8 @@ type statusFacts struct {
 	alerts    []workload.Alert
 	ports     []StatusProblem
 	now       time.Time
+	// switchedOff is the result of Hooks.SwitchedOff.
+	switchedOff []string
 }
 
 // merger collects problems. Each takes the alerts that say the same, and the remaining alerts become problems too.
@@ -140,6 +142,12 @@ func (m *merger) addLostNode(n topology.Node) {
 	alert := workload.LostNodeAlert(n)
 	if raised, ok := m.takeID(alert.ID); ok { // it may know a more specific cause
 		alert = raised
+	} else if slices.Contains(m.switchedOff, n.ID) {
+		alert = workload.Alert{
+			Severity: workload.SeverityWarning,
+			Message:  n.Name + " has yet to return from the shutdown",
+			Hint:     "switch it on if it does not start by itself",
+		}
 	}
 	p := problemOf(alert)
 	p.Since = n.LostAt()
@@ -218,7 +226,11 @@ func (m *merger) faults(app workload.AppStatus, unwell []workload.InstanceStatus
 		m.takeID(workload.AlertAppDown + "-" + app.Name + "." + s.Name)
 		i := m.culprit(app.Name, s.Name)
 		if at, lost := m.lost[i.Node]; lost {
-			m.problems[at].Details = append(m.problems[at].Details, s.Down)
+			effect := s.Down
+			if slices.Contains(m.switchedOff, i.Node) {
+				effect = app.Name + "/" + s.Name + " is down until then"
+			}
+			m.problems[at].Details = append(m.problems[at].Details, effect)
 			continue
 		}
 		f := fault{text: s.Down, instance: i}

@@ -51,7 +51,10 @@ func (s *Service) getStatus(ctx context.Context, p auth.Principal, _ op.None) (S
 		}
 	}
 	facts := statusFacts{instances: instances, alerts: st.Alerts, now: s.Now()}
-	facts.findings = examine(st.Self, st.Cluster.Config, nodes, facts.now)
+	if s.Hooks.SwitchedOff != nil {
+		facts.switchedOff = s.Hooks.SwitchedOff()
+	}
+	facts.findings = examine(st.Self, st.Cluster.Config, nodes, facts.switchedOff, facts.now)
 	if s.AppStatus != nil {
 		facts.apps = visible(p, s.AppStatus.Apps(), seeApp)
 		st.Down = workload.Outages(facts.apps...)

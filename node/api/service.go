@@ -75,6 +75,8 @@ type Hooks struct {
 	BackupAdvice func(active []workload.Alert) []string
 	// Notice describes a state of the whole cluster that needs no action, or returns "".
 	Notice func(auth.Principal) string
+	// SwitchedOff returns the IDs of the nodes that a shutdown of the cluster has switched off, and that are not back.
+	SwitchedOff func() []string
 	// Forecast sets Status.Forecast and Status.Unprotected.
 	Forecast func(auth.Principal, *Status)
 	// ClosedPorts returns a problem for each service that does not listen on a published port.

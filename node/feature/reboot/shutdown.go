@@ -96,6 +96,7 @@ func serveShutdown(reboots *server, boot func() string) {
 	s.shutdowns.Watch(h.Changed)
 	h.Admit(s.admit)
 	h.APIHooks.Notice = s.notice
+	h.APIHooks.SwitchedOff = func() []string { return s.current().switchedOff() }
 }
 
 // current returns the latest shutdown of this epoch, or the zero value.

@@ -109,6 +109,17 @@ func (s Shutdown) suspension() apps.Suspension {
 	return out
 }
 
+// switchedOff returns the IDs of the nodes that may be off because of the shutdown.
+func (s Shutdown) switchedOff() (nodes []string) {
+	if s.stage() != apps.PoweringOff {
+		return s.suspension().Away
+	}
+	for _, n := range s.Nodes {
+		nodes = append(nodes, n.Node)
+	}
+	return nodes
+}
+
 // orderFor returns a node's part of its plan, or nil.
 func (s Shutdown) orderFor(node string) *order {
 	i := slices.IndexFunc(s.Nodes, func(n ShutdownNode) bool { return n.Node == node })

@@ -3,6 +3,7 @@ package reboot
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"os"
 	"slices"
@@ -154,6 +155,13 @@ func TestClusterReturnsFromAShutdownAsItWas(t *testing.T) {
 	status, err := api.GetStatus.Call(t.Context(), s.admin, op.None{})
 	if advice := strings.Join(status.Summary().Advice, "\n"); err != nil || !strings.Contains(advice, "waiting for sub") {
 		t.Errorf("the status does not explain the wait: %q, %v", advice, err)
+	}
+	problems := status.Summary().Problems
+	if len(problems) != 1 || problems[0].Message != "sub has yet to return from the shutdown" {
+		t.Errorf("got the problems %+v, want only that sub is not back", problems)
+	}
+	if text := fmt.Sprint(status.Summary()); strings.Contains(text, "lost") {
+		t.Errorf("the status calls the sub lost: %s", text)
 	}
 
 	// The battery runs low again before the sub is back.
