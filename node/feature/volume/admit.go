@@ -23,7 +23,7 @@ func (s *server) checkKeepsData(app workload.App) error {
 	plainLocation := list.Location
 	list.Location = func(key string) (inventory.Location, bool) {
 		if writer := s.places.Writer(key); writer != "" {
-			return inventory.Location{Node: writer}, true
+			return inventory.Location{Node: writer, OnDisk: true}, true
 		}
 		return plainLocation(key)
 	}

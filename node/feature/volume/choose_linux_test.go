@@ -157,6 +157,30 @@ func TestEditIsRefusedOnlyIfTheVolumeHasFiles(t *testing.T) {
 	c.WantError(err, api.KindConflict, "db00 cannot run several instances: its volume shop/db00 is on "+on.Name)
 }
 
+func TestDisposableVolumeScalesAlthoughItHasALocation(t *testing.T) {
+	c := startShop(t, workload.Protection{})
+	on := c.running()
+	c.Must(c.server.places.Set(t.Context(), on.ID, c.server.places.All()[0].Data))
+	scaled := protectedApp("shop", 1, workload.Protection{})
+	scaled.Protections = nil
+	scaled.Services[0].Replicas = 2
+	deploy := func() error {
+		_, err := api.DeployApp.Call(t.Context(), c.As(auth.RoleAdmin), api.DeployRequest{Name: "shop", App: scaled})
+		return err
+	}
+	c.WantError(deploy(), api.KindConflict, "disposable: [/db]")
+
+	scaled.Services[0].Disposable = []string{"/db"}
+	c.Must(deploy())
+	runtest.Eventually(t, "the instances are on two nodes", func() string {
+		placed := c.server.Status().Placed("shop")
+		if len(placed) != 2 || placed[0].Node == placed[1].Node {
+			return fmt.Sprintf("%+v", placed)
+		}
+		return ""
+	})
+}
+
 func TestConstraintAwayFromAVolumeIsRefused(t *testing.T) {
 	c := startShop(t, workload.Protection{})
 	on := c.running()

@@ -29,6 +29,8 @@ type Location struct {
 	Old, Saved []string
 	// Clone is set if the live version is on a card that its node no longer has.
 	Clone Clone
+	// OnDisk means that Node is the writer of a protected disk.
+	OnDisk bool
 }
 
 // Clone is an earlier clone of a card, from which a node has started.
@@ -133,11 +135,19 @@ func (c *Cluster) Piece(app *workload.App, d workload.Data) Piece {
 	}
 	p := Piece{Data: d, Kind: KindOf(app, d)}
 	p.Disposable = p.Kind == Floating || isDisposable(app, d)
-	if l, located := c.Location(d.Key); located {
-		p.Located = true
+	l, located := c.Location(d.Key)
+	p.Located = located && (l.OnDisk || !p.Spreads())
+	if p.Located {
 		p.Versions = c.locatedVersions(p, l)
-	} else {
-		p.Versions = c.reportedVersions(p)
+		return p
+	}
+	p.Versions = c.reportedVersions(p)
+	if located { // only the Location records the old copies of a host path
+		for _, old := range c.locatedVersions(p, l)[1:] {
+			if _, listed := p.On(old.Node); !listed {
+				p.Versions = append(p.Versions, old)
+			}
+		}
 	}
 	return p
 }

@@ -241,7 +241,7 @@ func (k *checker) checkScale(s, was *workload.Service, p Piece) {
 		return
 	}
 	hint := "run one instance, or set `" + disposable(s, mount.Target) + "` on the service to accept that"
-	if p.Located {
+	if l, _ := k.Location(p.Key); l.OnDisk || p.Located && len(p.Services) > 1 {
 		hint = "run one instance, or give the service a volume with another name"
 	}
 	k.add(Parting{

@@ -137,6 +137,27 @@ func TestVersionsAndWhatAServiceStartsOn(t *testing.T) {
 	}
 }
 
+func TestLocationDoesNotApplyToDisposableReplicas(t *testing.T) {
+	spread := func(a *workload.App) {
+		a.Services[0].Replicas = 2
+		a.Services[0].Disposable = []string{"/data"}
+	}
+	w := newWorld()
+	w.run(shop(bind), "db", "b")
+	w.location = &Location{Node: "b", Old: []string{"a"}}
+	app := shop(bind, spread)
+	if p := w.Piece(&app, app.Data()[0]); p.Located || describe(p.Versions) != "b:live a:old" {
+		t.Errorf("got %q and located: %t, want the live and the old version without a Location", describe(p.Versions), p.Located)
+	}
+	if got := problems(w, shop(bind), app); got != "" {
+		t.Errorf("scaling: got %q, want no problem", got)
+	}
+	w.location.OnDisk = true
+	if got := problems(w, shop(bind), app); !strings.Contains(got, "cannot run several instances") {
+		t.Errorf("scaling away from a protected disk: got %q, want a refusal", got)
+	}
+}
+
 func TestOnlyANewerVersionNeedsConsent(t *testing.T) {
 	day := func(n int) time.Time { return time.Date(2026, 5, n, 0, 0, 0, 0, time.UTC) }
 	on := func(place string, source Source, written time.Time) Version {

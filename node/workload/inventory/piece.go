@@ -164,3 +164,7 @@ func Nodes(versions []Version) (ids []string) {
 	}
 	return ids
 }
+
+// Spreads reports whether the instances of a replicated service may each start on files of their own. A Location does
+// not apply meanwhile, because it would put them all on one node and the same files.
+func (p Piece) Spreads() bool { return p.Kind == PerInstance && p.Disposable }

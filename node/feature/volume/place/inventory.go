@@ -1,6 +1,7 @@
 package place
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -60,17 +61,21 @@ func (s *Service) OnRemovedNode(v Volume) bool {
 }
 
 // addWaits makes the services wait whose Location is a removed node, and gives the scheduler the hints for what else
-// is missing. Each service shows the backups of its whole app, because `app start --empty` gives up all of them.
+// is missing. Each service shows the backups of its whole app, because `app start --empty` gives up all of them. It
+// also removes the homes of the volumes to which no Location applies.
 func (s *Service) addWaits(homes map[string]workload.Home) {
 	list := s.Inventory()
 	var missing []inventory.Piece
 	restores := map[string][]string{}
+	spreads := map[string]bool{} // by key, for all the apps that share it
 	for _, v := range s.All() {
 		if !v.TiedToNode() {
 			delete(homes, v.Key)
 			continue
 		}
 		p := list.Piece(v.Data)
+		inOtherApps, seen := spreads[v.Key]
+		spreads[v.Key] = p.Spreads() && (inOtherApps || !seen)
 		if inventory.Choose(p).Action != inventory.AskRemoved {
 			continue
 		}
@@ -79,6 +84,7 @@ func (s *Service) addWaits(homes map[string]workload.Home) {
 			restores[v.App] = append(restores[v.App], "restore "+backup.Describe()+" with `"+p.Command(backup)+"`")
 		}
 	}
+	maps.DeleteFunc(homes, func(key string, _ workload.Home) bool { return spreads[key] })
 	for _, p := range missing {
 		home := homes[p.Key]
 		home.Restore = strings.Join(restores[p.App], " and ")

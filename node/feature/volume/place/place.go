@@ -214,10 +214,10 @@ func (s *Service) Locations() []Location { return s.locations.Values() }
 // Nodes returns the IDs of the nodes that have current files of the data. Each replica of a service may have its own.
 // If no member has any, it returns the node of the Location, or else those on which its services would create them.
 func (s *Service) Nodes(d workload.Data) []string {
-	if l, ok := s.Location(d.Key); ok {
-		return []string{l.Node}
-	}
 	piece := s.Inventory().Piece(d)
+	if piece.Located {
+		return []string{piece.Versions[0].Node}
+	}
 	nodes := inventory.Nodes(piece.Current())
 	if len(nodes) == 0 {
 		for _, i := range s.h.Status().Placed(d.App) {
