@@ -138,7 +138,7 @@ func (x *diskRestore) run(ctx context.Context) (err error) {
 	if err := x.activate(hold.Context(), image, n.ID, done); err != nil {
 		return err
 	}
-	_ = x.disks.MarkSaved(ctx, x.disk, x.Snapshot) // otherwise its alert stays
+	_ = x.disks.MarkSaved(ctx, x.disk, x.Snapshot, x.disk.Volumes...) // otherwise its alert stays
 	return nil
 }
 
@@ -411,8 +411,7 @@ func (s *server) exportProtected(ctx context.Context, v place.Volume, r ExportRe
 	if err := image.Export(ctx, v.Name, r.To); err != nil {
 		return err
 	}
-	if len(d.Volumes) == 1 {
-		_ = s.disks.MarkSaved(ctx, d, r.Snapshot) // otherwise its alert stays
-	}
+	exported, _ := d.Volume(v.Key)
+	_ = s.disks.MarkSaved(ctx, d, r.Snapshot, exported) // otherwise its alert stays
 	return nil
 }

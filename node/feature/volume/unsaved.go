@@ -14,14 +14,7 @@ import (
 // A lost node gets none, because the user can do nothing about its files.
 func (s *server) unsavedAlerts() (list []workload.Alert) {
 	add := func(ref, node, what, export, use, remove string) {
-		app, _, _ := strings.Cut(ref, "/")
-		list = append(list, workload.Alert{
-			ID: ref + "@" + node, Kind: "VolumeUnsaved", App: app, Severity: workload.SeverityWarning,
-			Message: fmt.Sprintf("%s: %s may have writes that exist nowhere else, in %s that no service uses",
-				ref, node, what),
-			Hint: fmt.Sprintf("save them with `piccolo volume %s`, use them with `piccolo volume %s`, "+
-				"or delete them with `piccolo volume %s`", export, use, remove),
-		})
+		list = append(list, unsavedAlert(ref, node, what, export, use, remove))
 	}
 
 	versions := s.places.Inventory()
@@ -39,13 +32,19 @@ func (s *server) unsavedAlerts() (list []workload.Alert) {
 	}
 	for _, r := range s.disks.All() {
 		for _, old := range s.disks.Unsaved(r) {
-			ref := r.App + "/" + r.Volumes[0].Name
-			exported := ref
-			if len(r.Volumes) > 1 { // the snapshot has them all
-				exported = r.App + "/VOLUME"
+			var refs []string
+			for _, v := range r.Unexported(old.Snapshot) {
+				refs = append(refs, r.App+"/"+v.Name)
 			}
-			add(ref, old.Node.Name, "a snapshot", "export "+exported+" FILE --snapshot "+old.Snapshot,
+			if len(refs) == 0 { // the others have left the disk
+				continue
+			}
+			ref := refs[0]
+			a := unsavedAlert(strings.Join(refs, ", "), old.Node.Name, "a snapshot",
+				"export "+ref+" FILE --snapshot "+old.Snapshot,
 				"restore "+ref+" --snapshot "+old.Snapshot, "snapshot "+ref+" "+old.Snapshot+" --rm")
+			a.ID = r.App + "/" + r.Volumes[0].Name + "@" + old.Node.Name // the same after each export
+			list = append(list, a)
 		}
 	}
 	for _, v := range s.anonymous.All() {
@@ -54,6 +53,18 @@ func (s *server) unsavedAlerts() (list []workload.Alert) {
 		}
 	}
 	return list
+}
+
+// unsavedAlert returns the alert for what a node has of some volumes. The last arguments are volume commands.
+func unsavedAlert(refs, node, what, export, use, remove string) workload.Alert {
+	app, _, _ := strings.Cut(refs, "/")
+	return workload.Alert{
+		ID: refs + "@" + node, Kind: "VolumeUnsaved", App: app, Severity: workload.SeverityWarning,
+		Message: fmt.Sprintf("%s: %s may have writes that exist nowhere else, in %s that no service uses",
+			refs, node, what),
+		Hint: fmt.Sprintf("save them with `piccolo volume %s`, use them with `piccolo volume %s`, "+
+			"or delete them with `piccolo volume %s`", export, use, remove),
+	}
 }
 
 // isUnsaved reports whether an anonymous volume is an old copy of data that its service now runs without.

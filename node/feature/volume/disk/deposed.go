@@ -54,19 +54,43 @@ func (s *Service) Unsaved(r Record) (list []Unsaved) {
 	return list
 }
 
-// MarkSaved records that the user has exported or restored a snapshot.
-func (s *Service) MarkSaved(ctx context.Context, r Record, snapshot string) error {
-	for _, unsaved := range s.Unsaved(r) {
-		if unsaved.Snapshot != snapshot {
-			continue
+// Unexported returns the volumes that the user has not exported from a snapshot.
+func (r Record) Unexported(snapshot string) []Volume {
+	return slices.DeleteFunc(slices.Clone(r.Volumes), func(v Volume) bool {
+		return slices.Contains(r.Exported, snapshot+"/"+v.Dir)
+	})
+}
+
+// MarkSaved records that the user has exported or restored some volumes of a snapshot. Once that is true of all, the
+// snapshot is no longer Unsaved.
+func (s *Service) MarkSaved(ctx context.Context, r Record, snapshot string, volumes ...Volume) error {
+	if !slices.ContainsFunc(s.Unsaved(r), func(u Unsaved) bool { return u.Snapshot == snapshot }) {
+		return nil
+	}
+	return s.update(ctx, records.Writer{}, r.ID, func(r Record) (Record, error) {
+		return r.withSaved(s.Unsaved(r), snapshot, volumes), nil
+	})
+}
+
+// withSaved implements MarkSaved. It keeps in Exported only what concerns a snapshot that is still unsaved.
+func (r Record) withSaved(unsaved []Unsaved, snapshot string, volumes []Volume) Record {
+	var exported []string
+	for _, u := range unsaved {
+		var saved []string
+		for _, v := range r.Volumes {
+			entry := u.Snapshot + "/" + v.Dir
+			isVolume := func(other Volume) bool { return other.Dir == v.Dir }
+			isSavedNow := u.Snapshot == snapshot && slices.ContainsFunc(volumes, isVolume)
+			if isSavedNow || slices.Contains(r.Exported, entry) {
+				saved = append(saved, entry)
+			}
 		}
-		err := s.update(ctx, records.Writer{}, r.ID, func(r Record) (Record, error) {
-			r.Deposed = slices.DeleteFunc(slices.Clone(r.Deposed), func(id string) bool { return id == unsaved.Node.ID })
-			return r, nil
-		})
-		if err != nil {
-			return err
+		if len(saved) < len(r.Volumes) {
+			exported = append(exported, saved...)
+		} else {
+			r.Deposed = slices.DeleteFunc(slices.Clone(r.Deposed), func(id string) bool { return id == u.Node.ID })
 		}
 	}
-	return nil
+	r.Exported = exported
+	return r
 }

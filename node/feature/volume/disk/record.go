@@ -25,6 +25,8 @@ type Contents struct {
 	Settings Settings `json:"settings"`
 	// Deposed lists the IDs of former writers whose last writes the disk may lack, until the user has saved those.
 	Deposed []string `json:"deposed,omitempty"`
+	// Exported lists the volumes that the user has exported from those writers' snapshots, as SNAPSHOT/DIR.
+	Exported []string `json:"exported,omitempty"`
 }
 
 // Settings is what an app asks of a disk, apart from max_loss. It outlasts the app.
