@@ -86,6 +86,9 @@ func TestDeadMasterIsReplacedByOneCommand(t *testing.T) {
 	}
 	l.contains(waiting.Err, "node board1 has been replaced, but", "shop/db", "shop/rows")
 	wantContainers("web")
+	if contexts := l.must("context", "ls").Out; strings.Contains(contexts, dead.Address()) {
+		t.Errorf("the context still has the dead master:\n%s", contexts)
+	}
 
 	l.must("app", "start", "shop", "--empty", "--detach")
 	l.expect(replace, "ready master")

@@ -85,10 +85,8 @@ func (a *Commands) replaceNode(c *ucli.Context, conn *client.HTTP, arg []string)
 		return nil
 	}
 
-	if nodes, err := conn.Nodes(c.Context); err == nil {
-		a.RenewMasters(nodes.Value)
-	}
-	if started.Operation == "" { // the board has joined in an earlier run
+	defer a.ForgetNode(c.Context, conn, r.Old) // at the end, when a new master has its API port
+	if started.Operation == "" {               // the board has joined in an earlier run
 		if err := start(c.Context); err != nil {
 			return err
 		}

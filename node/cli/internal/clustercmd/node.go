@@ -313,6 +313,7 @@ func (a *Commands) removeNode(c *ucli.Context, conn *client.HTTP, arg []string) 
 	if err := a.nodeDone(n, err, "is being removed"); err != nil {
 		return err
 	}
+	a.ForgetNode(c.Context, conn, found.Value)
 	if before != topology.StatusPending {
 		a.Notef("Next, run `piccolo leave` on the node to stop its containers "+
 			"(or `piccolo reset` if its daemon is not running).%s", awaited)

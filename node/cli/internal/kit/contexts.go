@@ -2,6 +2,7 @@ package kit
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +20,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cli/internal/settings"
@@ -343,22 +345,53 @@ func OtherMasters(nodes []topology.Node, server string) (masters []string) {
 	return masters
 }
 
-// RenewMasters updates the list of masters in the context in use.
-func (a *Session) RenewMasters(nodes []topology.Node) {
+// withMasters returns the context with the masters among nodes. If its server is one of the removed nodes, another
+// master takes that place. Any other server stays, because it may be a name or a tunnel that leads to a master.
+func (s SavedContext) withMasters(nodes, removed []topology.Node) SavedContext {
+	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n topology.Node) bool {
+		return slices.ContainsFunc(removed, func(gone topology.Node) bool { return gone.ID == n.ID })
+	})
+	s.Masters = OtherMasters(nodes, withPort(s.Server))
+	wasRemoved := slices.ContainsFunc(removed, func(n topology.Node) bool { return isAt(n, s.Server) })
+	isMasterAgain := slices.Contains(OtherMasters(nodes, ""), withPort(s.Server))
+	if wasRemoved && !isMasterAgain && len(s.Masters) > 0 {
+		s.Server = s.Masters[0]
+		s.Masters = s.Masters[1:]
+	}
+	return s
+}
+
+// RenewMasters updates the masters in the context in use. removed lists nodes that have just left the cluster.
+func (a *Session) RenewMasters(nodes []topology.Node, removed ...topology.Node) {
 	cs, err := a.ReadContexts()
-	s, ok := cs.Find(a.context)
+	before, ok := cs.Find(a.context)
 	if err != nil || !ok {
 		return
 	}
-	masters := OtherMasters(nodes, withPort(s.Server))
-	if slices.Equal(masters, s.Masters) {
+	s := before.withMasters(nodes, removed)
+	if s.Server == before.Server && slices.Equal(s.Masters, before.Masters) {
 		return
 	}
-	s.Masters = masters
 	cs.Put(s)
 	if err := a.WriteContexts(cs); err != nil {
 		a.Notef("Warning: the cluster's masters have changed, but context %s could not be updated: %v", s.Name, err)
 	}
+}
+
+// ForgetNode updates the context in use after a master has been removed.
+func (a *Session) ForgetNode(ctx context.Context, conn *client.HTTP, removed topology.Node) {
+	if removed.Role != topology.RoleMaster || a.context == "" {
+		return
+	}
+	if nodes, err := conn.Stale().Nodes(ctx); err == nil { // otherwise commands still fall back to the other masters
+		a.RenewMasters(nodes.Value, removed)
+	}
+}
+
+// isAt reports whether a server's URL has the address or the name of a node.
+func isAt(n topology.Node, server string) bool {
+	u, err := url.Parse(server)
+	return err == nil && slices.Contains([]string{n.IP, n.Name, n.Name + ".local"}, u.Hostname())
 }
 
 // saveLogin saves s and makes it the current context.
