@@ -47,6 +47,16 @@ volumes:
 	}
 }
 
+func TestCopiedHostPathNeedNotExistOnEveryNode(t *testing.T) {
+	const file = "services: {web: {image: a, volumes: ['/srv/photos:/photos:ro']}}"
+	for _, copied := range []bool{false, true} {
+		got := texts(load(t, compose.Options{Moves: copied}, "compose.yaml", file).Warnings)
+		if strings.Contains(got, "must exist on every node") == copied {
+			t.Errorf("copied: %t: got the notes %q", copied, got)
+		}
+	}
+}
+
 // Who publishes a port at 127.0.0.1 is asked on that board, as
 // with Docker Compose, so the service stays there.
 func TestNodeSpecificAddressPinsTheService(t *testing.T) {

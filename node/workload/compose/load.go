@@ -54,6 +54,8 @@ type Options struct {
 	// Past, if set, makes the project's files come along: read-only directories become secrets, and writable paths move
 	// to the app's own space. It is called at most once.
 	Past func(app string) Past
+	// Moves means that the caller brings the host paths to the nodes, and says itself what becomes of each.
+	Moves bool
 	// Deployed, if set, makes Load return the Project. Its result supplies what a fetched project lacks.
 	Deployed func(app string) Deployed
 	// Reading, if set, is called with each large path of the project before its files are read.
@@ -142,6 +144,7 @@ func Load(ctx context.Context, o Options) (Result, error) {
 		folder:   folder(o.Within),
 		keep:     o.Keep,
 		past:     o.Past,
+		moves:    o.Moves,
 		buildAll: o.Build,
 		reading:  o.Reading,
 		uploaded: map[string]string{},
@@ -234,15 +237,17 @@ type project struct {
 	// mirrored holds the host paths that the copies key of a service covers.
 	mirrored map[string]bool
 	// paths holds x-piccolo.paths.
-	paths       map[string]map[string]any
-	keep        func(app, service string) Home
-	past        func(app string) Past
-	writable    []Writable
-	layered     []Layered
-	space       *space // nil if project paths remain host paths
-	imports     []Import
-	dirs        []string
-	buildAll    bool
+	paths    map[string]map[string]any
+	keep     func(app, service string) Home
+	past     func(app string) Past
+	writable []Writable
+	layered  []Layered
+	space    *space // nil if project paths remain host paths
+	imports  []Import
+	dirs     []string
+	buildAll bool
+	// moves is Options.Moves.
+	moves       bool
 	conversions []Conversion
 	builds      []Build
 	errors      []Finding

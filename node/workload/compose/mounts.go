@@ -268,7 +268,9 @@ func (s *service) bind(m *workload.Mount, home Home) {
 			"volumes", "~"+m.Target)
 		return
 	}
-	s.warnAt(m.Source+onEach, hint, "volumes", "~"+m.Target)
+	if !s.moves {
+		s.warnAt(m.Source+onEach, hint, "volumes", "~"+m.Target)
+	}
 }
 
 // effect returns a clause about how a bind mount affects the placement of a service without a pin, or "".

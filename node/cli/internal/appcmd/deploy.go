@@ -200,6 +200,7 @@ func (a *Commands) addDryRunNotes(read compose.Result) {
 func (a *Commands) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (compose.Result, error) {
 	var homeErr, denied error
 	o := a.deployOptions(c, files)
+	o.Moves = c.Bool(fromDockerFlag)
 	o.Past = func(app string) compose.Past {
 		ask := a.past
 		if c.IsSet("clusters") {
