@@ -15,17 +15,14 @@ import (
 	"piccolo.io/piccolo/node/feature/images/archive"
 	"piccolo.io/piccolo/node/feature/images/distribution"
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/imageref"
 	"piccolo.io/piccolo/topology"
 )
 
-const (
-	// exitTimeout limits the wait for a stopping app, which is then exported like a running one.
-	exitTimeout = 5 * time.Minute
-	// exitPoll is the interval at which that wait reads the master's view of the instances.
-	exitPoll = 250 * time.Millisecond
-)
+// exitTimeout limits the wait for a stopping app, which is then exported like a running one.
+const exitTimeout = 5 * time.Minute
 
 // ExportContents describes what an export of an app needs.
 type ExportContents struct {
@@ -79,11 +76,17 @@ var ReadImage = op.Op[ImageRequest, op.None]{
 	Needs: auth.ImagesRead, On: func(r ImageRequest) auth.Resource { return auth.OfApp(r.App) }, Flags: op.Long,
 }
 
-type server struct{ *feature.Host }
+type server struct {
+	*feature.Host
+	// changes signals that the state of an instance may have changed.
+	changes *wake.Broadcast
+}
 
 // Serve adds the feature to a node's API.
 func Serve(h *feature.Host) {
-	s := server{h}
+	s := server{Host: h, changes: &wake.Broadcast{}}
+	const instancesChanged = master.ReportsChanged | master.PlansChanged | master.NodesChanged
+	h.Add(master.Controller{Wake: s.changes.Up, WakeOn: instancesChanged})
 	op.Handle(h.Router, Describe, s.describe)
 	op.HandleAction(h.Router, ReadSecret, s.readSecret)
 	op.HandleAction(h.Router, ReadImage, s.readImage)
@@ -131,13 +134,18 @@ func (s server) awaitExits(ctx context.Context, app string) bool {
 		hasExited := i.Halted || i.Completed
 		return !hasExited && i.State != workload.StateLost // the export names the data of a lost node as missing
 	}
-	for slices.ContainsFunc(s.Status().Placed(app), mayWrite) {
+	for {
+		changed := s.changes.Next()
+		if !slices.ContainsFunc(s.Status().Placed(app), mayWrite) {
+			return true
+		}
 		op.Report(ctx, op.Progress{Text: "waiting for the services to stop"})
-		if !wake.Sleep(ctx, exitPoll) {
+		select {
+		case <-changed:
+		case <-ctx.Done():
 			return false
 		}
 	}
-	return true
 }
 
 // ownImages returns the images that were pushed, and those whose names no registry has resolved.

@@ -2,6 +2,7 @@ package wake
 
 import (
 	"context"
+	"sync"
 	"time"
 )
 
@@ -31,5 +32,31 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 		return true
 	case <-ctx.Done():
 		return false
+	}
+}
+
+// Broadcast signals any number of waiting goroutines. The zero value is ready to use.
+type Broadcast struct {
+	mu   sync.Mutex
+	next chan struct{} // nil while no goroutine waits
+}
+
+// Next returns a channel that the next call of Up closes. Call it before checking the condition to wait for.
+func (b *Broadcast) Next() <-chan struct{} {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.next == nil {
+		b.next = make(chan struct{})
+	}
+	return b.next
+}
+
+// Up wakes the waiting goroutines. It never blocks.
+func (b *Broadcast) Up() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.next != nil {
+		close(b.next)
+		b.next = nil
 	}
 }
