@@ -14,17 +14,36 @@ import (
 )
 
 const (
-	// cardFlush is how long a card takes to flush. Reads and writes take no time, but wait for a flush.
-	cardFlush = 10 * time.Millisecond
-	cardSize  = 6 << 30
+	// The rates of a Pi 4's card, in bytes a second, come from public measurements. The time of a write that does not
+	// continue the previous one comes from Raspberry Pi's rating of its cards. That of a flush is an assumption.
+	cardWriteRate, cardReadRate = 25e6, 44e6
+	cardSeek                    = 800 * time.Microsecond
+	cardFlush                   = 10 * time.Millisecond
+
+	cardSize  = 24 << 30
 	cardMaxIO = 1 << 20
 )
 
-// card is a model of an SD card: a loop device over a FUSE file that this program serves. Small kernels lack dm-delay. The
+// card is a model of an SD card with one queue: a loop device over a FUSE file that this program serves. Small kernels lack dm-delay. The
 // card never syncs the file that holds its data, so boards do not wait for each other or for this machine's disk.
 type card struct {
 	data             *os.File
 	flushes, written atomic.Uint64
+	// next is the offset at which the last write ended.
+	next int64
+}
+
+// transferTime returns how long some bytes take at a rate.
+func transferTime(bytes uint32, rate float64) time.Duration {
+	return time.Duration(float64(bytes) / rate * float64(time.Second))
+}
+
+// waitUntil is more precise than time.Sleep, which rounds up to a millisecond.
+func waitUntil(end time.Time) {
+	for left := time.Until(end); left > 0; left = time.Until(end) {
+		duration := unix.NsecToTimespec(left.Nanoseconds())
+		_ = unix.Nanosleep(&duration, nil) // a signal ends it early
+	}
 }
 
 // insertCard moves a board's data directory and volumes to a new card, which lasts until the board is off. Call it before
@@ -151,22 +170,30 @@ func (c *card) answer(request, body []byte) (int, unix.Errno) {
 	order := binary.NativeEndian
 	offset, length := int64(order.Uint64(request[fuseOffsetAt:])), order.Uint32(request[fuseLengthAt:])
 	clear(body[:128])
+	began := time.Now()
 	switch order.Uint32(request[fuseOpcodeAt:]) {
 	case fuseRead:
 		if _, err := c.data.ReadAt(body[:length], offset); err != nil {
 			return 0, unix.EIO
 		}
+		waitUntil(began.Add(transferTime(length, cardReadRate)))
 		return int(length), 0
 	case fuseWrite:
 		if _, err := c.data.WriteAt(request[fuseWriteHeader:][:length], offset); err != nil {
 			return 0, unix.EIO
 		}
+		cost := transferTime(length, cardWriteRate)
+		if offset != c.next {
+			cost = max(cost, cardSeek)
+		}
+		waitUntil(began.Add(cost))
+		c.next = offset + int64(length)
 		c.written.Add(uint64(length))
 		order.PutUint32(body, length)
 		return 8, 0
 	case fuseFsync:
 		c.flushes.Add(1)
-		time.Sleep(cardFlush)
+		waitUntil(began.Add(cardFlush))
 		return 0, 0
 	case fuseInit:
 		const bigWrites, maxPages = 1 << 5, 1 << 22
