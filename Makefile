@@ -145,6 +145,7 @@ test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the long lab tests, th
 		"properties: RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) -count 1 $(PURE)" \
 		'race: make --no-print-directory test-race RACE=./...' \
 		"agent model: $(UNIT_TEST) ./node/agent -run TestModel -model.nodes=30" \
+		"mirror: $(UNIT_TEST) -count 1 -tags long ./node/feature/volume/disk/mirror" \
 		'sim: make --no-print-directory sim SEED=1 OPERATIONS=200' \
 		$(foreach dir,$(call dirs,lab && long),'lab: lab $(dir) $(call tests,$(filter $(wildcard $(dir)/*_test.go),$(call tagged,lab && long)))') \
 		'chaos: make --no-print-directory chaos MINUTES=30' \

@@ -18,6 +18,8 @@ const testSize = 256 * BlockSize
 type memory struct {
 	data, synced []byte
 	onRead       func()
+	// backlog takes all blocks if it is set.
+	backlog *Backlog
 }
 
 func newMemory() *memory {
@@ -26,6 +28,21 @@ func newMemory() *memory {
 
 func (m *memory) WriteAt(p []byte, at int64) (int, error) { return copy(m.data[at:], p), nil }
 func (m *memory) Sync() error                             { copy(m.synced, m.data); return nil }
+
+func (m *memory) Put(b Blocks) (Outcome, error) {
+	outcome := Outcome{Deferred: m.backlog != nil}
+	for block := range slices.Chunk(m.data[b.Offset:][:len(b.Data)], BlockSize) {
+		if bytes.Count(block, []byte{0}) == BlockSize {
+			outcome.Filled++
+		}
+	}
+	if outcome.Deferred {
+		m.backlog.Add(b)
+	} else {
+		copy(m.data[b.Offset:], b.Data)
+	}
+	return outcome, nil
+}
 
 func (m *memory) ReadAt(p []byte, at int64) (int, error) {
 	if m.onRead != nil {
@@ -267,8 +284,8 @@ func FuzzReplay(f *testing.F) {
 
 type discard struct{}
 
-func (discard) WriteAt(p []byte, _ int64) (int, error) { return len(p), nil }
-func (discard) Sync() error                            { return nil }
+func (discard) Put(Blocks) (Outcome, error) { return Outcome{}, nil }
+func (discard) Sync() error                 { return nil }
 
 func BenchmarkAppendAndApply(b *testing.B) {
 	l, err := Open(b.TempDir(), 64<<20)

@@ -158,7 +158,9 @@ func (l *Log) cutBack(id string, intact *Point) (bool, error) {
 		chains[i].Until = max(intact.Time, 1)
 	}
 	defer l.notify()
-	return true, l.save(index{Applied: l.index.Applied, Chains: chains, Pins: l.index.Pins, Gaps: l.index.Gaps})
+	next := l.index
+	next.Chains = chains
+	return true, l.save(next)
 }
 
 // paused calls pause before each read, so that a check leaves the card time for other work.

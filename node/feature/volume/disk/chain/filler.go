@@ -54,6 +54,9 @@ func (l *Log) trim() error {
 		l.filled = tail
 		l.resized = true
 	}
+	if !l.resized && l.synced == l.tail.offset() {
+		return nil
+	}
 	return l.sync()
 }
 

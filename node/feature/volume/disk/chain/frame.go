@@ -167,33 +167,50 @@ func truncated(err error) error {
 	return damaged(err)
 }
 
-// write writes the blocks of the last frame read to an image of the given size, adjacent blocks in one call.
-func (p *parser) write(image io.WriterAt, size int64) (err error) {
+// decompress returns the blocks of the last frame read. They are valid until the next call.
+func (p *parser) decompress() (data []byte, err error) {
 	if p.z == nil {
 		p.z, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
 			zstd.WithDecoderMaxMemory(maxData), zstd.WithDecodeAllCapLimit(true))
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
 	blocks := int(p.Blocks)
 	p.data = reserve(p.data[:0], blocks*BlockSize, maxData)
-	data, err := p.z.DecodeAll(p.body[8*blocks:], p.data)
+	data, err = p.z.DecodeAll(p.body[8*blocks:], p.data)
 	if err != nil || len(data) != blocks*BlockSize {
-		return fmt.Errorf("%w: cannot decompress a frame", ErrDamaged)
+		return nil, fmt.Errorf("%w: cannot decompress a frame", ErrDamaged)
 	}
-	offset := func(i int) int64 { return int64(binary.LittleEndian.Uint64(p.body[8*i:])) }
+	return data, nil
+}
+
+// offset returns the place in the image of a block of the last frame read.
+func (p *parser) offset(block int) int64 { return int64(binary.LittleEndian.Uint64(p.body[8*block:])) }
+
+// size returns the stored size of the last frame read.
+func (p *parser) size() int64 { return headerSize + int64(p.Length) }
+
+// split passes the blocks of the last frame read to put, adjacent ones in one call. They must fit an image of the given
+// size.
+func (p *parser) split(size int64, put func(Blocks) error) error {
+	data, err := p.decompress()
+	if err != nil {
+		return err
+	}
+	blocks := int(p.Blocks)
 	for i := range blocks {
-		if at := offset(i); at < 0 || at%BlockSize != 0 || at > size-BlockSize {
+		if at := p.offset(i); at < 0 || at%BlockSize != 0 || at > size-BlockSize {
 			return fmt.Errorf("%w: offset %d is outside the disk", ErrDamaged, at)
 		}
 	}
 	first := 0 // the start of a run of adjacent blocks
 	for i := 1; i <= blocks; i++ {
-		if i < blocks && offset(i) == offset(i-1)+BlockSize {
+		if i < blocks && p.offset(i) == p.offset(i-1)+BlockSize {
 			continue
 		}
-		if _, err := image.WriteAt(data[first*BlockSize:i*BlockSize], offset(first)); err != nil {
+		run := Blocks{Data: data[first*BlockSize : i*BlockSize], Offset: p.offset(first), first: first}
+		if err := put(run); err != nil {
 			return err
 		}
 		first = i
@@ -201,30 +218,31 @@ func (p *parser) write(image io.WriterAt, size int64) (err error) {
 	return nil
 }
 
-// replay writes all frames of r to the image. It returns the last frame's stamp and the number of blocks written.
-func (p *parser) replay(r io.Reader, image io.WriterAt, size int64) (last Stamp, blocks int64, err error) {
+// replay passes the blocks of all frames of r to put, and returns the last frame's stamp.
+func (p *parser) replay(r io.Reader, size int64, put func(Blocks) error) (last Stamp, err error) {
 	for whole := true; ; whole = p.Whole {
 		switch err := p.next(r); {
 		case errors.Is(err, io.EOF) && whole:
-			return last, blocks, nil
+			return last, nil
 		case errors.Is(err, io.EOF):
-			return last, blocks, fmt.Errorf("%w: it ends in the middle of a change", ErrDamaged)
+			return last, fmt.Errorf("%w: it ends in the middle of a change", ErrDamaged)
 		case err != nil:
-			return last, blocks, err
+			return last, err
 		}
-		if err := p.write(image, size); err != nil {
-			return last, blocks, err
+		if err := p.split(size, put); err != nil {
+			return last, err
 		}
 		last = p.Stamp
-		blocks += int64(p.Blocks)
 	}
 }
 
 // Replay writes a base or a sequence of frames to an image of the given size, and returns the last frame's stamp.
 // The image is a state that the disk once had only if Replay succeeds.
 func Replay(r io.Reader, image io.WriterAt, size int64) (Stamp, error) {
-	last, _, err := new(parser).replay(r, image, size)
-	return last, err
+	return new(parser).replay(r, size, func(b Blocks) error {
+		_, err := image.WriteAt(b.Data, b.Offset)
+		return err
+	})
 }
 
 // Forever is later than every frame's time.
@@ -240,7 +258,7 @@ func Seek(r io.Reader, until int64) (length int64, last Stamp, err error) {
 		} else if err != nil || p.Stamp.Time > until {
 			return length, last, err
 		}
-		read += headerSize + int64(p.Length)
+		read += p.size()
 		if p.Whole {
 			length = read
 			last = p.Stamp

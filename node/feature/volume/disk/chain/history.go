@@ -122,8 +122,10 @@ func (l *Log) bytesBetween(from, to Position) int64 {
 	return sum
 }
 
-// Due reports whether Base should be called: frames have no base, or have outgrown it.
+// Due reports whether Base should be called: frames have no base, or the chain is more than twice as large as a new
+// base would be. While there is a backlog, the card is busy, and a chain may grow to half of the limit first.
 func (l *Log) Due() bool {
+	busy := !l.backlog.Empty()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.basing || time.Now().Before(l.retryAt) {
@@ -131,7 +133,10 @@ func (l *Log) Due() bool {
 	}
 	if n := len(l.index.Chains); n > 0 && l.index.Chains[n-1].Until == 0 {
 		c := l.index.Chains[n-1]
-		return l.bytesBetween(c.Start.Position, l.end.Position) > max(c.Bytes, l.limit/8, segmentSize)
+		size := c.Bytes + l.bytesBetween(c.Start.Position, l.applied.Position)
+		newBase := c.Bytes + l.added
+		outgrown := size-newBase > max(newBase, l.limit/8, segmentSize)
+		return outgrown && (!busy || size > l.limit/2)
 	}
 	return l.end.Position.offset() > 0
 }
@@ -167,7 +172,9 @@ func (l *Log) Base(ctx context.Context, image io.ReaderAt, size int64, settle fu
 	} else {
 		next := l.index
 		next.Chains = append(l.endedChains(c.Start, time.Now().UnixMilli()), c)
+		next.Added = 0
 		if err = l.save(next); err == nil {
+			l.added = 0
 			l.notify()
 		}
 	}
@@ -383,7 +390,7 @@ func (l *Log) shrink() bool {
 
 // sweep deletes the segments that nothing needs, and reports whether there were any. The caller holds mu.
 func (l *Log) sweep() (found bool) {
-	needed := []span{{l.index.Applied.Position, Forever}}
+	needed := []span{{min(l.index.Applied.Position, l.index.Backlog.Extents.oldest()), Forever}}
 	for _, c := range l.chains() {
 		needed = append(needed, span{c.From, c.End.Position})
 	}

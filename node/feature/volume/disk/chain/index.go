@@ -18,16 +18,49 @@ const (
 	// The copy of the index is not written for checkpoints. Its older checkpoint only makes Apply repeat more frames.
 	copyName = "index.copy"
 	// The spare file keeps room for a new index, so that a copy on a full SD card can still become the writer.
+	// spareSize is the room for everything but the backlog.
 	spareName, spareSize = "spare", 64 << 10
 )
 
 // index is the stored description of the log.
 type index struct {
-	// Applied is the checkpoint: the synced image has every frame before it.
-	Applied Point   `json:"applied"`
-	Chains  []Chain `json:"chains,omitempty"`
-	Pins    []Pin   `json:"pins,omitempty"`
-	Gaps    []Gap   `json:"gaps,omitempty"`
+	// Applied is the checkpoint, unless there is a backlog. It then stays before the backlog's frames, so that a release
+	// that knows no backlog applies them again. It never goes back, and so never crosses a Break.
+	Applied Point         `json:"applied"`
+	Backlog storedBacklog `json:"backlog,omitzero"`
+	// Added estimates the bytes that the frames of the growing chain would add to a new base.
+	Added  int64   `json:"added,omitempty"`
+	Chains []Chain `json:"chains,omitempty"`
+	Pins   []Pin   `json:"pins,omitempty"`
+	Gaps   []Gap   `json:"gaps,omitempty"`
+}
+
+// storedBacklog is the backlog as it was at the checkpoint.
+type storedBacklog struct {
+	Checkpoint Point   `json:"checkpoint"`
+	Extents    extents `json:"extents"`
+}
+
+// checkpoint returns the point before which the synced image and the stored backlog have every frame.
+func (x index) checkpoint() Point {
+	if len(x.Backlog.Extents) > 0 {
+		return x.Backlog.Checkpoint
+	}
+	return x.Applied
+}
+
+// at returns the index with another checkpoint and backlog.
+func (x index) at(checkpoint Point, backlog extents) index {
+	if len(backlog) == 0 {
+		x.Applied = checkpoint
+		x.Backlog = storedBacklog{}
+		return x
+	}
+	if oldest := backlog.oldest(); oldest > x.Applied.Position {
+		x.Applied = Point{Position: oldest}
+	}
+	x.Backlog = storedBacklog{Checkpoint: checkpoint, Extents: backlog}
+	return x
 }
 
 // sumKey starts the last field of a stored index: the CRC-32 of the text before it. Format 2 did not write one.
@@ -109,8 +142,9 @@ func (l *Log) checkpoint(next index) (err error) {
 	if err = disk.WriteFile(path, data); err != nil && os.Remove(spare) == nil {
 		err = disk.WriteFile(path, data)
 	}
-	if info, missing := os.Stat(spare); missing != nil || info.Size() < spareSize {
-		_ = os.WriteFile(spare, make([]byte, spareSize), 0o600) // keeps as much as there is room for
+	room := spareSize + 2*extentSize*len(next.Backlog.Extents) // base64 needs less than twice the size
+	if info, missing := os.Stat(spare); missing != nil || info.Size() < int64(room) {
+		_ = os.WriteFile(spare, make([]byte, room), 0o600) // keeps as much as there is room for
 	}
 	if err == nil {
 		l.index = next

@@ -3,9 +3,7 @@ package chain
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,8 +21,6 @@ import (
 const (
 	segmentSize = 8 << 20
 	offsetBits  = 24
-	// checkpointSize bounds what a takeover must sync, and what recovery must apply again.
-	checkpointSize = 2 << 20
 )
 
 // Position is a place in the log: a segment's number and an offset in that segment.
@@ -61,21 +57,24 @@ type Log struct {
 	whole     Point // the last Whole frame, which may not be synced
 	out       []byte
 	// The last segment is synced up to the offset synced, and any filler ends at filled. resized means that
-	// its size is not synced.
-	synced, filled int64
-	resized        bool
+	// its size is not synced, and created that its name is not.
+	synced, filled   int64
+	resized, created bool
 
 	mu       sync.Mutex
 	index    index
 	limit    int64
 	end      Point            // the last synced Whole frame
 	applied  Point            // what the image has, which may not be synced
+	added    int64            // index.Added, up to applied
 	segments map[uint64]int64 // sizes by number
 	holds    []*span
 	breaks   int
 	basing   bool
 	retryAt  time.Time // when a base is due again after a failure
 	changed  chan struct{}
+
+	backlog Backlog
 }
 
 // Open opens or creates the log in dir, and drops everything after its last Whole frame. Call Apply next, to repair
@@ -93,6 +92,7 @@ func Open(dir string, limit int64) (*Log, error) {
 		segments: map[uint64]int64{},
 		changed:  make(chan struct{}),
 	}
+	l.backlog.log = l
 	if err := l.load(); err != nil {
 		return nil, fmt.Errorf("cannot open the log in %s: %w", dir, err)
 	}
@@ -110,8 +110,10 @@ func (l *Log) load() error {
 	if err := l.scanDir(); err != nil {
 		return err
 	}
-	l.applied = l.index.Applied
-	l.end = l.index.Applied
+	l.applied = l.index.checkpoint()
+	l.end = l.applied
+	l.added = l.index.Added
+	l.backlog.extents = slices.Clone(l.index.Backlog.Extents)
 	last := l.end.Position.segment()
 	for n := range l.segments {
 		last = max(last, n)
@@ -206,7 +208,7 @@ func (l *Log) openSegment(at Position) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(f.Truncate(at.offset()), disk.SyncDir(l.dir)); err != nil {
+	if err := f.Truncate(at.offset()); err != nil {
 		return errors.Join(err, f.Close())
 	}
 	l.closeSegment()
@@ -214,6 +216,7 @@ func (l *Log) openSegment(at Position) error {
 	l.synced = at.offset()
 	l.filled = 0
 	l.resized = true
+	l.created = true
 	l.advance(at)
 	return nil
 }
@@ -266,13 +269,28 @@ func (l *Log) write(frame []byte, whole bool) error {
 		if err := l.sync(); err != nil {
 			return fmt.Errorf("cannot sync: %v", err) // likewise
 		}
+	} else if whole && l.tail.offset()-l.synced > smallSync {
+		// The file system must not commit this frame without the earlier ones, because the gap would be taken for damage.
+		if err := FinishWriting(l.file); err != nil {
+			return fmt.Errorf("cannot sync: %v", err) // likewise
+		}
 	}
 	if _, err := l.file.WriteAt(frame, l.tail.offset()); err != nil {
 		return err
 	}
+	if len(frame) > smallSync {
+		StartWriting(l.file) // otherwise the card is idle until the sync, and the sender waits during it
+	}
 	l.advance(l.tail + Position(len(frame)))
 	l.resized = l.resized || l.tail.offset() > l.filled
 	return nil
+}
+
+// EndsSegment reports whether the next frame may be the last one of its segment. A full segment is synced in any case.
+func (l *Log) EndsSegment() bool {
+	l.appending.Lock()
+	defer l.appending.Unlock()
+	return l.tail.offset()+2*(headerSize+maxBody) > segmentSize
 }
 
 // withRoom repeats a write while the card is full and old history can be deleted.
@@ -309,6 +327,12 @@ func (l *Log) Sync() error {
 func (l *Log) sync() error {
 	if err := l.syncFile(l.file, l.resized); err != nil {
 		return err
+	}
+	if l.created { // after the file, whose sync has usually stored the name already
+		if err := disk.SyncDir(l.dir); err != nil {
+			return err
+		}
+		l.created = false
 	}
 	l.synced = l.tail.offset()
 	l.resized = false
@@ -350,69 +374,6 @@ func (l *Log) notify() {
 	l.changed = make(chan struct{})
 }
 
-// Image is the file that a log is applied to.
-type Image interface {
-	io.WriterAt
-	Sync() error
-}
-
-// Apply brings the image to End and returns that point. It syncs the image if sync is set, and after every few
-// megabytes. After an error the image is not usable until Apply succeeds. ErrDamaged lasts until Break.
-func (l *Log) Apply(image Image, sync bool) (Point, error) {
-	l.applying.Lock()
-	defer l.applying.Unlock()
-	l.mu.Lock()
-	from := l.applied
-	to := l.end
-	saved := l.index.Applied
-	l.mu.Unlock()
-
-	r := l.frames(from.Position, to.Position)
-	defer r.Close()
-	_, blocks, err := l.parser.replay(r, image, math.MaxInt64)
-	// Blocks count as well, because a few bytes of log can stand for many of them.
-	l.unsynced += max(r.read, blocks*BlockSize/8)
-	checkpoint := to != saved && (sync || l.unsynced >= checkpointSize)
-	if err == nil && checkpoint {
-		err = image.Sync()
-	}
-	if err == nil {
-		err = l.withRoom(func() error { return l.setApplied(to, checkpoint) })
-	}
-	if err != nil {
-		// A failed sync may have dropped any write since the checkpoint.
-		return saved, errors.Join(fmt.Errorf("cannot apply the log in %s: %w", l.dir, err), l.setApplied(saved, false))
-	}
-	if checkpoint {
-		l.unsynced = 0
-	}
-	return to, nil
-}
-
-// Skip replaces Apply for an image that is written directly, and so is ahead of the log. Such a log needs a Break after
-// a crash.
-func (l *Log) Skip() error {
-	l.applying.Lock()
-	defer l.applying.Unlock()
-	l.mu.Lock()
-	to := l.end
-	saved := l.index.Applied
-	l.mu.Unlock()
-	return l.withRoom(func() error { return l.setApplied(to, to.Position.segment() != saved.Position.segment()) })
-}
-
-func (l *Log) setApplied(to Point, checkpoint bool) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.applied = to
-	if !checkpoint {
-		return nil
-	}
-	next := l.index
-	next.Applied = to
-	return l.checkpoint(next)
-}
-
 // Break ends the newest chain. Call it before anything but Apply writes to the image: earlier frames are never applied
 // again. The stamp becomes that of End.
 func (l *Log) Break(stamp Stamp) error { return l.BreakAt(stamp, time.Now().UnixMilli()) }
@@ -432,6 +393,7 @@ func (l *Log) BreakAt(stamp Stamp, until int64) error {
 		defer l.mu.Unlock()
 		ended := l.index
 		ended.Applied = next
+		ended = ended.at(next, l.backlog.list())
 		ended.Chains = l.endedChains(l.end, until)
 		if err := l.save(ended); err != nil {
 			return err

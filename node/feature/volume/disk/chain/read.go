@@ -14,7 +14,6 @@ type reader struct {
 	log     *Log
 	at, to  Position
 	file    *os.File
-	read    int64
 	release func()
 }
 
@@ -33,7 +32,6 @@ func (r *reader) Read(p []byte) (int, error) {
 		}
 		n, err := r.file.ReadAt(p[:min(Position(len(p)), r.to-r.at)], r.at.offset())
 		r.at += Position(n)
-		r.read += int64(n)
 		if n > 0 || !errors.Is(err, io.EOF) {
 			if errors.Is(err, io.EOF) {
 				err = nil

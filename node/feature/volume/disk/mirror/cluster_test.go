@@ -30,8 +30,11 @@ type cluster struct {
 	second time.Duration
 	// minute applies to the processes that start later. By default, nothing periodic happens.
 	minute time.Duration
-	nodes  map[string]*node
-	wake   chan struct{}
+	// burstSize and backlogDelay apply likewise.
+	burstSize    int
+	backlogDelay time.Duration
+	nodes        map[string]*node
+	wake         chan struct{}
 
 	// mu guards the rest, and is held while the master works.
 	mu       sync.Mutex
@@ -250,6 +253,7 @@ func (c *cluster) equal() {
 	w := c.protected()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+	c.await("the writer's backlog", w.log.Backlog().Empty)
 	c.must(w.writer.image.Sync())
 	mark, want := w.Mark(), c.nodes[w.Node].image()
 	for id, n := range c.nodes {
@@ -263,6 +267,7 @@ func (c *cluster) equal() {
 			_, err := c.disk(id).Reach(ctx, mark)
 			c.must(err)
 			c.await("an equal image on "+id, func() bool { return bytes.Equal(n.image(), want) })
+			c.await("the backlog on "+id, c.disk(id).log.Backlog().Empty)
 		}
 	}
 }
@@ -283,6 +288,7 @@ func (n *node) start() {
 	p := &process{n: n, done: make(chan error, 1)}
 	var err error
 	p.Disk, err = Open(Options{Dir: n.dir, Node: n.id, Memory: n.memory, Dial: p.dial, second: n.c.second, minute: n.c.minute,
+		burstSize: n.c.burstSize, backlogDelay: n.c.backlogDelay,
 		Detach:      func() { p.detached.Store(true) },
 		journalSize: smallJournal, Changed: func() { kick(n.c.wake) }, wrap: func(f *os.File) storage { return faulty{f, p} }})
 	n.c.must(err)

@@ -279,7 +279,7 @@ func TestWritesAreNotTakenForDamage(t *testing.T) {
 }
 
 func TestSumsOfManyRegionsAreBounded(t *testing.T) {
-	d := &Disk{Options: Options{Dir: t.TempDir(), journalSize: smallJournal}, stored: stored{Summed: true}}
+	d := &Disk{Options: Options{Dir: t.TempDir(), journalSize: smallJournal}, stored: stored{Summed: true}, log: new(chain.Log)}
 	im, err := d.openImage(os.O_CREATE, true)
 	c, block := &cluster{t: t}, noise(blockSize)
 	c.must(err)

@@ -41,10 +41,12 @@ type Options struct {
 	Detach func()
 	Logger *slog.Logger
 
-	// Tests scale all timeouts with second and all schedules with minute, shrink the journal, and inject
-	// faults with wrap.
+	// Tests scale all timeouts with second and all schedules with minute, shrink the journal and the bursts, hold the
+	// backlog back, and inject faults with wrap.
 	second, minute time.Duration
 	journalSize    int64
+	burstSize      int
+	backlogDelay   time.Duration
 	wrap           func(*os.File) storage
 }
 
@@ -88,6 +90,8 @@ func Open(o Options) (*Disk, error) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	o.minute = cmp.Or(o.minute, time.Minute)
 	o.journalSize = cmp.Or(o.journalSize, defaultJournalSize)
+	o.burstSize = cmp.Or(o.burstSize, defaultBurstSize)
+	o.backlogDelay = cmp.Or(o.backlogDelay, backlogSeconds*o.second)
 	d := &Disk{Options: o, changed: make(chan struct{}, 1), scrubNow: make(chan struct{}, 1)}
 	d.news = sync.NewCond(&d.mu)
 	var err error
@@ -102,7 +106,10 @@ func Open(o Options) (*Disk, error) {
 	if d.log, err = chain.Open(filepath.Join(o.Dir, "log"), d.stored.Record.History); err != nil {
 		return nil, errors.Join(err, d.file.raw.Close())
 	}
-	if err := d.recoverLog(); err != nil {
+	if err = d.adoptBacklog(); err == nil {
+		err = d.recoverLog()
+	}
+	if err != nil {
 		return nil, errors.Join(err, d.log.Close(), d.file.raw.Close())
 	}
 	_ = d.Apply(state.Record{}) // Status reports the problem
@@ -322,7 +329,7 @@ func (d *Disk) retire() error {
 	for _, name := range []string{imageName, sumsName, journalName} {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(d.Dir, name)))
 	}
-	return errors.Join(err, d.closeLog())
+	return errors.Join(err, d.closeLog(), d.log.Backlog().Forget())
 }
 
 // lead makes this node the writer.
@@ -389,6 +396,11 @@ func (d *Disk) follow(image *image, lost bool) error {
 			s.Holds = 0
 		})
 		if err != nil {
+			return err
+		}
+	}
+	if !d.snapshot().Usable {
+		if err := d.log.Backlog().Forget(); err != nil {
 			return err
 		}
 	}

@@ -39,10 +39,15 @@ type feed struct {
 	// direct means that the image is not usable yet, so writes go straight to it instead of through the log.
 	direct, inSync bool
 	// unsynced means that writes have arrived since the last drain.
-	unsynced     bool
-	free, filled chan *chain.Frame
-	appended     chan struct{}
-	compares     chan message
+	unsynced bool
+	free     chan *chain.Frame
+	filled   chan filledFrame
+	appended chan struct{}
+	compares chan message
+
+	// unfinished counts the frames since the last whole one, which was appended at wholeAt. appendFrames owns both.
+	unfinished int
+	wholeAt    time.Time
 
 	// filling guards frame, which timer commits a second after its first write.
 	filling sync.Mutex
@@ -51,6 +56,13 @@ type feed struct {
 
 	// failure is the first error of the log or the image. Disk.mu guards it.
 	failure error
+}
+
+// filledFrame is a frame on its way to the log.
+type filledFrame struct {
+	*chain.Frame
+	// continued means that the frame was full, and that the next one has a write already.
+	continued bool
 }
 
 // serve runs the session. It returns an error only if this node cannot keep the copy.
@@ -79,7 +91,7 @@ func (f *feed) serve() error {
 	}
 
 	f.free = make(chan *chain.Frame, 2)
-	f.filled = make(chan *chain.Frame, 2)
+	f.filled = make(chan filledFrame, 2)
 	f.appended = make(chan struct{}, maxUnapplied)
 	f.compares = make(chan message, 2)
 	f.frame = new(chain.Frame)
@@ -245,7 +257,7 @@ func (f *feed) write(m message) {
 	f.filling.Lock()
 	defer f.filling.Unlock()
 	if f.frame.Len()+len(m.data)/blockSize > chain.MaxBlocks {
-		f.commit()
+		f.commit(true)
 	}
 	if f.frame.Len() == 0 && f.inSync {
 		f.timer.Reset(f.d.second)
@@ -264,8 +276,8 @@ func (f *feed) stamp(seq uint64) {
 }
 
 // commit passes the frame on to appendFrames. The caller holds filling.
-func (f *feed) commit() {
-	f.filled <- f.frame
+func (f *feed) commit(continued bool) {
+	f.filled <- filledFrame{Frame: f.frame, continued: continued}
 	f.frame = <-f.free
 }
 
@@ -274,7 +286,7 @@ func (f *feed) cut() {
 	f.filling.Lock()
 	defer f.filling.Unlock()
 	if f.frame.Len() > 0 {
-		f.commit()
+		f.commit(false)
 	}
 }
 
@@ -393,7 +405,7 @@ func (f *feed) finishCatchUp(seq uint64) {
 	if f.missed {
 		f.missed = !f.check(f.d.log.AddGap(f.completeUntil(), f.frame.Time))
 	}
-	f.commit()
+	f.commit(false)
 	f.unsynced = true
 	f.filling.Unlock()
 	f.drain()
@@ -432,28 +444,41 @@ func (f *feed) completeUntil() int64 {
 func (f *feed) appendFrames() {
 	defer close(f.appended)
 	for frame := range f.filled {
-		whole := f.appendFrame(frame)
+		inSync := frame.Whole
+		appended := f.appendFrame(frame)
 		frame.Reset()
-		if whole {
+		if inSync && appended {
 			f.appended <- struct{}{}
 		}
-		f.free <- frame // last, because Go runs the goroutine first that it has woken last, and this one acknowledges
+		// This comes last, because Go runs the goroutine first that it has woken last, and this one acknowledges.
+		f.free <- frame.Frame
 	}
 }
 
-// appendFrame appends one frame, and reports whether the log now ends with a whole state. It syncs that state unless
-// another frame is waiting.
-func (f *feed) appendFrame(frame *chain.Frame) bool {
+// appendFrame appends one frame, and reports whether it has. It syncs a whole frame, unless a later one will.
+//
+// The frames of a bulk write share the sync that ends their segment. They are stored as not whole, because a power cut
+// can leave gaps between them, and a whole frame after a gap would be taken for damage.
+func (f *feed) appendFrame(frame filledFrame) bool {
 	if !f.healthy() {
 		return false // after an error, no frame may follow the gap
 	}
-	if !f.check(f.d.log.Append(frame)) || !frame.Whole {
+	log := f.d.log
+	overdue := f.unfinished >= maxUnapplied || time.Since(f.wholeAt) > f.d.second
+	mayWait := frame.continued && !overdue
+	if mayWait && !log.EndsSegment() {
+		frame.Whole = false
+	}
+	if !f.check(log.Append(frame.Frame)) {
 		return false
 	}
-	if len(f.filled) > 0 {
+	if !frame.Whole {
+		f.unfinished++
 		return true
 	}
-	return f.check(f.d.log.Sync())
+	f.unfinished = 0
+	f.wholeAt = time.Now()
+	return mayWait || f.check(log.Sync())
 }
 
 func (f *feed) applyFrames() {

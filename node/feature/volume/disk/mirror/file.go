@@ -40,6 +40,12 @@ type file struct {
 	raw *os.File
 }
 
+// finishWriting waits until the card has received the file's changes, and frees their memory.
+func (f *file) finishWriting() error {
+	defer uncache(f.raw)
+	return chain.FinishWriting(f.raw)
+}
+
 // open opens or creates a file of the disk. It ignores directIO if the file system does not support it.
 func (o Options) open(name string, flags int) (*file, error) {
 	path := filepath.Join(o.Dir, name)

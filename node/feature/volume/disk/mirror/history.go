@@ -206,6 +206,9 @@ func (d *Disk) restore() error {
 	} else if errors.Is(err, fs.ErrNotExist) && s.Restored == name {
 		err = nil
 	}
+	if err == nil {
+		err = d.log.Backlog().Forget()
+	}
 	if err != nil {
 		return fmt.Errorf("cannot use the restored image: %w", err)
 	}

@@ -20,7 +20,13 @@ import (
 // image is the disk's content on this node. Every read is checked against the sums of its blocks.
 type image struct {
 	*file
+	// cached is the same file without direct I/O, and with its own report of write errors. Large writes go through it, so
+	// that the card can work while the next ones are prepared.
+	cached        *file
 	sums, records *file
+	backlog       *chain.Backlog
+	// deferred announces new blocks in the backlog.
+	deferred chan struct{}
 	// logged means that every write comes from the log, which repeats it after a power cut and so corrects its sum.
 	logged bool
 
@@ -31,6 +37,9 @@ type image struct {
 	last    *page
 	// journal is set while the image is a writer's.
 	journal *journal
+	burst   burst
+	// requests counts the reads and writes since the last step of the backlogWriter.
+	requests int
 
 	syncing sync.Mutex
 	// failed is an error of a sync that Sync has yet to return. The kernel reports it only once.
@@ -48,18 +57,29 @@ func (d *Disk) openImage(flags int, logged bool) (*image, error) {
 			err = d.update(func(s *stored) { s.Summed = true })
 		}
 	}
-	im := &image{file: data, logged: logged, changed: map[int64]*page{}}
+	im := &image{
+		file:     data,
+		backlog:  d.log.Backlog(),
+		deferred: make(chan struct{}, 1),
+		logged:   logged,
+		changed:  map[int64]*page{},
+		burst:    burst{second: d.second, delay: d.backlogDelay, size: d.burstSize},
+	}
+	data.storage = overlaid{storage: data.storage, backlog: im.backlog}
+	if err == nil {
+		im.cached, err = d.open(imageName, 0)
+	}
 	if err == nil {
 		im.sums, err = d.open(sumsName, os.O_CREATE)
 	}
-	if err != nil {
-		return nil, errors.Join(err, data.raw.Close())
+	if err == nil {
+		im.records, err = d.open(journalName, os.O_CREATE|flags&directIO)
 	}
-	if im.records, err = d.open(journalName, os.O_CREATE|flags&directIO); err != nil {
-		return nil, errors.Join(err, data.raw.Close(), im.sums.raw.Close())
+	if err != nil {
+		return nil, errors.Join(err, im.Close())
 	}
 	_ = allocate(im.sums.raw, sumsSize(d.snapshot().Size)) // on a full card, blocks stay without a sum
-	_ = allocate(im.records.raw, d.journalSize)            // a copy may have to take over when its card is full
+	_ = reserveJournal(im.records.raw, d.journalSize)      // a copy may have to take over when its card is full
 	if err := d.recoverJournal(im); err != nil {
 		return nil, errors.Join(err, im.Close())
 	}
@@ -67,7 +87,7 @@ func (d *Disk) openImage(flags int, logged bool) (*image, error) {
 }
 
 // Close closes the files without syncing them.
-func (im *image) Close() error {
+func (im *image) Close() (err error) {
 	im.mu.Lock()
 	defer im.mu.Unlock()
 	if j := im.journal; j != nil && j.held != nil {
@@ -76,7 +96,12 @@ func (im *image) Close() error {
 		j.slots = nil
 		j.err = os.ErrClosed
 	}
-	return errors.Join(im.raw.Close(), im.sums.raw.Close(), im.records.raw.Close())
+	for _, f := range []*file{im.file, im.cached, im.sums, im.records} {
+		if f != nil {
+			err = errors.Join(err, f.raw.Close())
+		}
+	}
+	return err
 }
 
 func unreadable(err error) bool { return errors.Is(err, unix.EIO) }
@@ -85,6 +110,7 @@ func unreadable(err error) bool { return errors.Is(err, unix.EIO) }
 func (im *image) ReadAt(p []byte, offset int64) (int, error) {
 	im.mu.Lock()
 	defer im.mu.Unlock()
+	im.requests++
 	return len(p), im.read(p, offset)
 }
 
@@ -101,7 +127,7 @@ func (im *image) read(p []byte, offset int64) error {
 	return im.verify(p, offset)
 }
 
-// WriteAt writes blocks and updates their sums.
+// WriteAt writes blocks that do not come from the log, and updates their sums.
 func (im *image) WriteAt(p []byte, offset int64) (int, error) {
 	im.mu.Lock()
 	defer im.mu.Unlock()
@@ -112,6 +138,10 @@ func (im *image) WriteAt(p []byte, offset int64) (int, error) {
 }
 
 func (im *image) write(p []byte, offset int64) (err error) {
+	im.requests++
+	if err := im.settleRange(offset, len(p)); err != nil {
+		return err
+	}
 	j := im.journal
 	if j != nil && (j.err != nil || !j.fits(p)) {
 		err = im.commit(false)
@@ -204,7 +234,7 @@ func (im *image) readChunk(buf []byte, offset int64) (int, error) {
 	defer im.mu.Unlock()
 	next, err := im.raw.Seek(offset, unix.SEEK_DATA)
 	isHole := errors.Is(err, unix.ENXIO) || err == nil && next >= offset+int64(len(buf))
-	if isHole {
+	if isHole && !im.backlog.Has(offset, len(buf)) {
 		clear(buf)
 		return len(buf), im.verify(buf, offset)
 	}

@@ -7,8 +7,10 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"slices"
 
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/host/disk"
 )
 
@@ -18,17 +20,22 @@ const (
 	defaultJournalSize = 4 << 20
 	// headSize is the room for a record's head. A record starts and ends with it, so that one bad block cannot hide it.
 	headSize = blockSize / 2
-	// maxHeld is the number of blocks that a head can list.
-	maxHeld = 248
+	// maxListed is the number of blocks that a head can list. A bulk write fills several records for one sync.
+	maxListed  = 248
+	maxRecords = 4
+	maxHeld    = maxRecords * maxListed
+	// bareRecord is the size of a record without blocks.
+	bareRecord = 2 * blockSize
 	// maxInline is the number of blocks that a card writes in about the time of a sync.
 	maxInline = 16
 	maxRecord = (maxInline + 1) * blockSize
 	// maxUnsettled limits the blocks that a replay must read.
 	maxUnsettled = 4096
 
-	// The held writes lie in Options.Memory, behind the largest table: their number, their offsets, and from the second
-	// block on their data.
-	heldAt, heldSize = 1 << 28, (1 + maxHeld) * blockSize
+	// The held writes lie in Options.Memory, behind the largest table, in one bank for each record. A bank has a word, the
+	// offsets of its blocks, and from its second block on their data. The first bank's word is the number of all blocks.
+	bankSize         = (1 + maxListed) * blockSize
+	heldAt, heldSize = 1 << 28, maxRecords * bankSize
 )
 
 // journal lets a writer distinguish damage from an interrupted write after a power cut. A block reaches the image only
@@ -43,6 +50,8 @@ type journal struct {
 	// held outlives the process. slots has the index of each held block's last version, by offset.
 	held  []byte
 	slots map[int64]int
+	// spread means that the banks after the first may take memory.
+	spread bool
 
 	// inlined and bare count the blocks since the image's last sync whose records have and lack their data.
 	inlined, bare int
@@ -50,22 +59,45 @@ type journal struct {
 	err error
 }
 
-func (j *journal) count() int               { return int(le.Uint64(j.held)) }
-func (j *journal) offset(slot int) int64    { return int64(le.Uint64(j.held[8+8*slot:])) }
-func (j *journal) data(from, to int) []byte { return j.held[(1+from)*blockSize : (1+to)*blockSize] }
-func (j *journal) full() bool               { return j.end+maxRecord > j.size }
-func (j *journal) fits(blocks []byte) bool  { return j.count()+len(blocks)/blockSize <= maxHeld }
+func (j *journal) count() int              { return int(le.Uint64(j.held)) }
+func (j *journal) bank(slot int) []byte    { return j.held[slot/maxListed*bankSize:][:bankSize] }
+func (j *journal) entry(slot int) []byte   { return j.bank(slot)[8+slot%maxListed*8:] }
+func (j *journal) offset(slot int) int64   { return int64(le.Uint64(j.entry(slot))) }
+func (j *journal) block(slot int) []byte   { return j.data(slot, slot+1) }
+func (j *journal) full() bool              { return j.end+(maxRecords-1)*bareRecord+maxRecord > j.size }
+func (j *journal) fits(blocks []byte) bool { return j.count()+len(blocks)/blockSize <= maxHeld }
+
+// data returns held blocks of one bank.
+func (j *journal) data(from, to int) []byte {
+	return j.bank(from)[(1+from%maxListed)*blockSize:][:(to-from)*blockSize]
+}
 
 // hold adds a write. A killed process leaves all of it or nothing.
 func (j *journal) hold(p []byte, offset int64) {
 	n := j.count()
-	copy(j.data(n, maxHeld), p)
-	for end := offset + int64(len(p)); offset < end; offset += blockSize {
-		le.PutUint64(j.held[8+8*n:], uint64(offset))
+	for block := range slices.Chunk(p, blockSize) {
+		copy(j.block(n), block)
+		le.PutUint64(j.entry(n), uint64(offset))
 		j.slots[offset] = n
+		offset += blockSize
 		n++
 	}
 	le.PutUint64(j.held, uint64(n))
+	j.spread = j.spread || n > maxListed
+}
+
+// shrink frees the memory that only a bulk write needs. No write may be held.
+func (j *journal) shrink() {
+	if j.spread {
+		freeMemory(j.held[j.firstBankEnd():])
+		j.spread = false
+	}
+}
+
+// firstBankEnd returns the end of the first bank's last page of memory.
+func (j *journal) firstBankEnd() int {
+	page := os.Getpagesize()
+	return (bankSize + page - 1) / page * page
 }
 
 // record is the head of one record.
@@ -121,6 +153,20 @@ func decodeRecord(head []byte, id uint64) (r record, ok bool) {
 	return r, !r.inline || len(r.entries) <= maxInline
 }
 
+// reserveJournal extends the journal's file to size with zeros. If they were only allocated, the first sync of each
+// record would also commit the file system's journal.
+func reserveJournal(f *os.File, size int64) error {
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	zeros := aligned(chunkSize)
+	for at := info.Size(); at < size && err == nil; at += chunkSize {
+		_, err = f.WriteAt(zeros[:min(chunkSize, size-at)], at)
+	}
+	return err
+}
+
 // startJournal makes the image a writer's, and adopts the writes that a killed process has left in memory. On a full
 // card, the writer works without a journal, and a crash discards all sums.
 func (d *Disk) startJournal(im *image) error {
@@ -141,11 +187,13 @@ func (d *Disk) startJournal(im *image) error {
 	if j.held, err = mapMemory(d.Memory, heldAt, heldSize); err != nil {
 		return err
 	}
+	lockMemory(j.held[:bankSize])
+	j.spread = j.count() > maxListed
 	im.journal = j
 	j.buf = aligned(maxRecord)
 	for slot := range j.count() {
 		j.slots[j.offset(slot)] = slot
-		im.setSums(j.data(slot, slot+1), j.offset(slot))
+		im.setSums(j.block(slot), j.offset(slot))
 	}
 	return nil
 }
@@ -166,36 +214,56 @@ func (d *Disk) endJournal(im *image) error {
 // commit moves the held writes to the image. With durable, they and all earlier ones then survive a power cut.
 func (im *image) commit(durable bool) error {
 	j := im.journal
-	if j.err == nil && j.count() > 0 {
-		j.err = im.writeHeld(durable && j.count() <= maxInline && j.bare == 0)
+	if j.err == nil && !durable && j.bare+j.count() > maxUnsettled {
+		j.err = im.syncWritten()
 	}
-	needsSync := (durable && j.bare > 0) || j.bare >= maxUnsettled
-	if j.err == nil && needsSync {
-		j.err = im.file.Sync()
-		j.inlined = 0
-		j.bare = 0
+	if j.err == nil && j.count() > 0 {
+		j.err = im.writeHeld(durable)
+	}
+	if j.err == nil && durable && j.bare > 0 {
+		j.err = im.syncWritten()
+	}
+	if j.err == nil && durable {
+		j.shrink()
 	}
 	return j.err
 }
 
-func (im *image) writeHeld(inline bool) error {
+// syncWritten syncs the blocks that have left the memory.
+func (im *image) syncWritten() error {
+	im.journal.inlined = 0
+	im.journal.bare = 0
+	return im.file.Sync()
+}
+
+func (im *image) writeHeld(durable bool) error {
 	j := im.journal
-	n := im.journal.count()
-	r := record{inline: inline, settled: j.inlined+j.bare == 0, entries: make([]entry, n)}
-	for slot := range n {
-		r.entries[slot] = entry{offset: j.offset(slot), sum: sumOf(j.data(slot, slot+1))}
+	n := j.count()
+	inline := durable && n <= maxInline && j.bare == 0
+
+	// The card writes one batch of a bulk write while the next one arrives and goes to the copies.
+	target := im.file
+	if bulk := !durable && n > maxListed; bulk {
+		if err := im.cached.finishWriting(); err != nil {
+			return err
+		}
+		target = im.cached
+		defer chain.StartWriting(target.raw)
 	}
-	if err := im.appendRecord(r); err != nil {
+
+	if err := im.appendRecords(j.records(inline)...); err != nil {
 		return err
 	}
 	from := 0 // the start of a run of adjacent blocks
 	for to := 1; to <= n; to++ {
-		if to == n || j.offset(to) != j.offset(to-1)+blockSize {
-			if _, err := im.file.WriteAt(j.data(from, to), j.offset(from)); err != nil {
-				return err
-			}
-			from = to
+		endsRun := to == n || to%maxListed == 0 || j.offset(to) != j.offset(to-1)+blockSize
+		if !endsRun {
+			continue
 		}
+		if _, err := target.WriteAt(j.data(from, to), j.offset(from)); err != nil {
+			return err
+		}
+		from = to
 	}
 	if inline {
 		j.inlined += n
@@ -207,22 +275,43 @@ func (im *image) writeHeld(inline bool) error {
 	return nil
 }
 
-func (im *image) appendRecord(r record) error {
-	j := im.journal
-	r.generation = j.generation
-	r.start = j.end
-	out := j.buf[:2*blockSize]
-	if r.inline {
-		out = j.buf[:(len(r.entries)+1)*blockSize]
-		copy(out[headSize:], j.data(0, len(r.entries)))
+// records returns the records of the held writes.
+func (j *journal) records(inline bool) []record {
+	entries := make([]entry, j.count())
+	for slot := range entries {
+		entries[slot] = entry{offset: j.offset(slot), sum: sumOf(j.block(slot))}
 	}
-	head := r.encode(j.id)
-	copy(out, head)
-	copy(out[len(out)-headSize:], head)
-	if _, err := im.records.WriteAt(out, j.end); err != nil {
+	var list []record
+	for listed := range slices.Chunk(entries, maxListed) {
+		settled := j.inlined+j.bare == 0 && len(list) == 0
+		list = append(list, record{inline: inline, settled: settled, entries: listed})
+	}
+	return list
+}
+
+// appendRecords writes and syncs one inline record, or up to maxRecords others.
+func (im *image) appendRecords(list ...record) error {
+	j := im.journal
+	length := 0
+	for _, r := range list {
+		r.generation = j.generation
+		r.start = j.end + int64(length)
+		out := j.buf[length:][:bareRecord]
+		if r.inline {
+			out = j.buf[:(len(r.entries)+1)*blockSize]
+			copy(out[headSize:], j.data(0, len(r.entries)))
+		} else {
+			clear(out) // the buffer has earlier heads
+		}
+		head := r.encode(j.id)
+		copy(out, head)
+		copy(out[len(out)-headSize:], head)
+		length += len(out)
+	}
+	if _, err := im.records.WriteAt(j.buf[:length], j.end); err != nil {
 		return err
 	}
-	j.end += int64(len(out))
+	j.end += int64(length)
 	return im.records.Sync()
 }
 
@@ -235,7 +324,7 @@ func (im *image) restartJournal() error {
 		j.end = 0
 		j.inlined = 0
 		j.bare = 0
-		j.err = im.appendRecord(record{})
+		j.err = im.appendRecords(record{})
 	}
 	return j.err
 }

@@ -32,12 +32,17 @@ func (n *node) recovered() []byte {
 	d := &Disk{Options: Options{Dir: dir, journalSize: smallJournal, wrap: func(f *os.File) storage { return unsynced{f} }}}
 	d.news = sync.NewCond(&d.mu)
 	var err error
+	n.c.must(os.CopyFS(filepath.Join(dir, "log"), os.DirFS(filepath.Join(n.dir, "log"))))
+	d.log, err = chain.Open(filepath.Join(dir, "log"), 1<<30)
+	n.c.must(err)
 	d.file, d.stored, err = openState(d.Options)
 	n.c.must(err)
 	im, err := d.openImage(0, true)
 	n.c.must(err)
-	n.c.must(errors.Join(im.Close(), d.file.raw.Close()))
-	return (&node{c: n.c, dir: dir}).image()
+	image := make([]byte, d.stored.Size)
+	_, err = im.file.ReadAt(image, 0)
+	n.c.must(errors.Join(err, im.Close(), d.file.raw.Close(), d.log.Close()))
+	return image
 }
 
 type unsynced struct{ *os.File }
@@ -51,10 +56,10 @@ func TestBlockDamagedAroundAPowerCutIsNeverCertified(t *testing.T) {
 		copies  int
 		maxLoss time.Duration
 	}{"no copy": {0, 0}, "max_loss": {1, time.Minute}, "late copy": {1, 0}} {
-		for _, blocks := range []int{2, 2 * maxInline, maxHeld + 8} {
+		for _, blocks := range []int{2, 2 * maxInline, maxListed + 8, maxHeld + 8} {
 			t.Run(fmt.Sprintf("%s, %d blocks", name, blocks), func(t *testing.T) {
 				t.Parallel()
-				c := newCluster(t, quick, setup.copies, state.Record{Size: mib, MaxLoss: topology.Duration(setup.maxLoss)})
+				c := newCluster(t, quick, setup.copies, state.Record{Size: 4 * mib, MaxLoss: topology.Duration(setup.maxLoss)})
 				a, b := c.nodes["a"], c.nodes["b"]
 				data := c.fill(c.writer(), 0, blocks*blockSize)[:blockSize]
 				c.fill(c.writer(), blockSize, blockSize)
@@ -115,7 +120,7 @@ func TestDamagedJournalLosesNoWrite(t *testing.T) {
 
 func TestRepairSurvivesAPowerCut(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, time.Second, 1, state.Record{Size: mib})
+	c := newCluster(t, time.Second, 1, state.Record{Size: 4 * mib})
 	a, w := c.nodes["a"], c.writer()
 	data := c.fill(w, 0, maxHeld*blockSize)
 	c.equal()
@@ -140,8 +145,8 @@ func TestRepairSurvivesAPowerCut(t *testing.T) {
 
 func TestKilledWriterKeepsUnflushedWrites(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, time.Minute, 0, state.Record{Size: mib})
-	a, data := c.nodes["a"], noise(chunkSize)
+	c := newCluster(t, time.Minute, 0, state.Record{Size: 4 * mib})
+	a, data := c.nodes["a"], noise(maxHeld*blockSize)
 	_, err := c.writer().WriteAt(data, 0)
 	c.must(err)
 	a.kill()
@@ -161,7 +166,7 @@ func TestWriterStaysWithinItsSyncBudget(t *testing.T) {
 	}{
 		{"small commits", 1000, 2 * blockSize, 1, 1015},
 		{"large commits", 100, maxWrite, 1, 202},
-		{"a stream", 256, maxWrite, 256, 95},
+		{"a stream", 256, maxWrite, 256, 25},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()

@@ -86,6 +86,8 @@ type session struct {
 	mark   kind
 	sent   time.Duration
 	ticket uint64
+	// unmarked is the number of bytes that were queued since the last mark.
+	unmarked int
 }
 
 func newLink(w *writer, node string) *link {
@@ -135,6 +137,7 @@ func (l *link) wants(offset int64) bool { return l.session != nil && offset < l.
 func (l *link) put(m message) {
 	s := l.session
 	s.queue = m.appendTo(s.queue)
+	s.unmarked = min(s.unmarked+len(m.data), queueSize)
 	// A small write travels with its mark, which saves both nodes a wakeup. Without a flush, check adds the mark.
 	if m.kind != kindWrite || s.cursor != caughtUp || len(s.queue) > maxRecord || l.dozing {
 		l.wakeSender()
@@ -286,6 +289,7 @@ func (l *link) send(s *session, conn net.Conn) {
 			l.marked = l.w.seq
 			out = message{kind: s.mark, seq: l.marked, ticket: s.ticket, sent: s.sent}.appendTo(out)
 			s.mark = 0
+			s.unmarked = 0
 		}
 		if len(out) > queueSize/2 { // only then can a write or the catch-up be waiting
 			l.d.news.Broadcast()
@@ -449,7 +453,7 @@ func (l *link) check(now time.Duration) time.Duration {
 	}
 
 	away := !connected && l.silent
-	upToDate := l.behind == 0 && l.owing == 0
+	upToDate := l.behind == 0 && l.owing == 0 && l.marked == l.w.seq
 	l.dozing = away || upToDate
 	if l.dozing {
 		return idleSeconds * l.d.second
@@ -461,10 +465,21 @@ func (l *link) check(now time.Duration) time.Duration {
 // holds mu.
 func (l *link) markDue(now time.Duration) bool {
 	s := l.session
-	if l.marked < l.w.seq || s.ticket != l.d.stored.Ticket(l.node) {
+	if s.ticket != l.d.stored.Ticket(l.node) {
 		return true
 	}
+	if l.marked < l.w.seq {
+		return !l.streaming(now)
+	}
 	return l.local == nil && l.owing == 0 && now-s.sent >= idleSeconds*l.d.second
+}
+
+// streaming reports whether a bulk write is flowing, whose marks are a second apart because each one makes the copy
+// sync. With MaxLoss they do not, and renew the lease. The caller holds mu.
+func (l *link) streaming(now time.Duration) bool {
+	s := l.session
+	held := l.blocked != 0 && now-l.blocked > l.d.second/4 // only a mark shows whether the copy is silent
+	return s.unmarked >= queueSize && now-s.sent < l.d.second && !held && l.d.stored.Record.MaxLoss == 0
 }
 
 // awaited reports whether the first mount after a power cut still waits for this copy to check the image. The caller

@@ -31,6 +31,9 @@ type model struct {
 	last                uint32
 	// had holds every state of the disk.
 	had map[versions]bool
+	// bursts adds series of large writes without a flush. backlogs counts the writers that have started with a backlog.
+	bursts   bool
+	backlogs int
 }
 
 func content(block []byte, index int, version uint32) {
@@ -54,8 +57,12 @@ func (m *model) parse(image []byte) (v versions) {
 // work writes and flushes until stop is set or a request fails.
 func (m *model) work(d *Disk, random *rand.Rand, requests *atomic.Int64, stop *atomic.Bool) error {
 	buf := aligned(maxWrite)
+	burst := 0 // the large writes that are left of a burst
 	for ; !stop.Load() && requests.Load() < 100; requests.Add(1) {
-		if random.IntN(3) == 0 {
+		if burst == 0 && m.bursts && random.IntN(10) == 0 {
+			burst = 1 + random.IntN(2*maxHeld*blockSize/maxWrite)
+		}
+		if burst == 0 && random.IntN(3) == 0 {
 			if err := d.Flush(); err != nil {
 				return err
 			}
@@ -63,6 +70,10 @@ func (m *model) work(d *Disk, random *rand.Rand, requests *atomic.Int64, stop *a
 			continue
 		}
 		blocks := 1 + random.IntN(1<<random.IntN(7))
+		if burst > 0 {
+			blocks = maxWrite / blockSize
+			burst--
+		}
 		first := random.IntN(modelBlocks - blocks + 1)
 		m.last++
 		for i := range blocks {
@@ -113,6 +124,8 @@ func (m *model) checkStopped(n *node) {
 	m.must(err)
 	defer log.Close()
 	image := memoryImage(n.image())
+	_, err = log.Backlog().ReadAt(bytes.NewReader(n.image()), image, 0)
+	m.must(err)
 	_, err = log.Apply(image, false)
 	if m.must(err); !m.had[m.parse(image)] {
 		m.t.Fatalf("the image on %s is not a state that the disk had", n.id)
@@ -123,6 +136,11 @@ type memoryImage []byte
 
 func (m memoryImage) WriteAt(p []byte, offset int64) (int, error) { return copy(m[offset:], p), nil }
 func (memoryImage) Sync() error                                   { return nil }
+
+func (m memoryImage) Put(b chain.Blocks) (chain.Outcome, error) {
+	copy(m[b.Offset:], b.Data)
+	return chain.Outcome{}, nil
+}
 
 // round injects one fault while a client works, repairs it, and checks the disk.
 func (m *model) round() {
@@ -188,6 +206,9 @@ func (m *model) round() {
 		m.await("the move", func() bool { return m.current().Target == "" })
 	}
 	m.await("the record", func() bool { return m.writer().Record().Version == m.current().Version })
+	if !m.writer().log.Backlog().Empty() {
+		m.backlogs++
+	}
 	rebooted := slices.Contains(down, m.nodes[w.Node]) && (fault == "power cut" || fault == "blackout")
 	m.check(fault == "move" || !rebooted && m.current().Epoch == before.Epoch)
 }
@@ -252,11 +273,15 @@ func (m *model) lateCopies(nodes []string, offset int64) {
 
 func (m *model) cut(n *node) { n.powerCut(m.random) }
 
-func runModel(t *testing.T, seed uint64, copies, faults int) {
+func runModel(t *testing.T, seed uint64, copies, faults int, bursts bool) {
 	t.Run(fmt.Sprintf("seed %d, %d copies", seed, copies), func(t *testing.T) {
 		t.Parallel()
 		c := newCluster(t, 30*time.Millisecond, copies, state.Record{Size: modelBlocks * blockSize})
 		m := &model{cluster: c, random: rand.New(rand.NewPCG(seed, 0)), had: map[versions]bool{{}: true}}
+		if m.bursts = bursts; m.bursts {
+			c.deferLongWrites(8 * c.second)
+			defer func() { t.Logf("a writer had a backlog after %d faults", m.backlogs) }()
+		}
 		for range faults {
 			switch m.round(); m.random.IntN(4) {
 			case 0:
@@ -273,8 +298,9 @@ func TestNoFlushedWriteIsLost(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes over a second")
 	}
-	runModel(t, 1, 1, 20)
-	runModel(t, 2, 2, 12)
+	runModel(t, 1, 1, 20, false)
+	runModel(t, 2, 2, 12, false)
+	runModel(t, 3, 1, 10, true)
 }
 
 // fullRound fills the writer's card while a client works, and frees it again. The masters may fail over meanwhile.

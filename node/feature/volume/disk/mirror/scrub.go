@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
@@ -127,8 +128,13 @@ func throttle(ctx context.Context) func() error {
 }
 
 // maintain checks the image and the log shortly after the node has taken its role, and then weekly. The schedule needs
-// neither the clock nor a write. check reads a chunk, and has it repaired if necessary.
+// neither the clock nor a write. It also writes the backlog. check reads a chunk, and has it repaired if necessary.
 func (d *Disk) maintain(ctx context.Context, im *image, check func(buf []byte, offset int64) error) {
+	var group sync.WaitGroup
+	defer group.Wait()
+	backlog := backlogWriter{d: d, im: im, check: check}
+	group.Go(func() { backlog.run(ctx) })
+
 	var due time.Duration
 	for wait := d.minute; ; wait = idleMinutes * d.minute {
 		select {

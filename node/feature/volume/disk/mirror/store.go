@@ -38,6 +38,8 @@ type stored struct {
 	Summed bool `json:"summed,omitempty"`
 	// Journal is the ID of the journal that completes the image and its sums. Summed is false meanwhile.
 	Journal uint64 `json:"journal,omitempty"`
+	// Defers means that the log's backlog belongs to the image. The records of 1.0 lack it.
+	Defers bool `json:"defers,omitempty"`
 	// Suspect means that the image has known damage. Torn means that a copy's image may be ahead of its log.
 	Suspect bool `json:"suspect,omitempty"`
 	Torn    bool `json:"torn,omitempty"`

@@ -19,6 +19,8 @@ const (
 	maxChanged = 256
 	// noSum is the sum of a block whose content is not known.
 	noSum = 0
+	// zeroSum is the sum of a block of zeros.
+	zeroSum = 0x32d8bbdb
 )
 
 // sumOf is not a CRC, because all blocks that end with their own CRC have the same one.
@@ -77,7 +79,7 @@ func (im *image) verify(data []byte, offset int64) error {
 	for block := range slices.Chunk(data, blockSize) {
 		if j := im.journal; j != nil {
 			if slot, ok := j.slots[offset]; ok {
-				copy(block, j.data(slot, slot+1))
+				copy(block, j.block(slot))
 			}
 		}
 		p := im.page(offset)
@@ -158,10 +160,9 @@ func (im *image) saveSums() error {
 func (im *image) extendSums(from, to int64) error {
 	im.mu.Lock()
 	defer im.mu.Unlock()
-	zero := sumOf(make([]byte, blockSize))
 	err := allocate(im.sums.raw, sumsSize(to))
 	for at := from; at < to && err == nil; at += blockSize {
-		im.setSum(at, zero)
+		im.setSum(at, zeroSum)
 		err = im.makeRoom()
 	}
 	return errors.Join(err, im.save())

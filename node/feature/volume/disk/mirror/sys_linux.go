@@ -25,3 +25,8 @@ func allocate(f *os.File, size int64) error {
 func uncache(f *os.File) {
 	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // only advice
 }
+
+// freeMemory returns a part of a mapped memfd to the kernel. It reads as zeros afterwards.
+func freeMemory(mapped []byte) {
+	_ = unix.Madvise(mapped, unix.MADV_REMOVE) // otherwise it only stays in use
+}

@@ -60,6 +60,7 @@ func (t *table) record(offset int64, length int) uint64 {
 func (t *table) resize(size int64) error {
 	mapped, err := mapMemory(t.memory, 0, int(8*(wordChunks+size/chunkSize)))
 	if err == nil {
+		lockMemory(mapped)
 		t.close()
 		t.mapped = mapped
 	}
@@ -75,8 +76,11 @@ func mapMemory(memory *os.File, offset int64, length int) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot map the disk's memory: %w", err)
 	}
-	_ = unix.Mlock(mapped) // needs CAP_IPC_LOCK, and matters only with swap
 	return mapped, nil
+}
+
+func lockMemory(mapped []byte) {
+	_ = unix.Mlock(mapped) // needs CAP_IPC_LOCK, and matters only with swap
 }
 
 func (t *table) close() {
