@@ -124,6 +124,7 @@ func groups() []group {
 		{"volumes", stored, measureVolumes},
 		{"cards", carded, measureCommits},
 		{"bulk", carded, measureBulk},
+		{"bulk-2gb", carded, measureLargeBulk},
 		{"backups", shelved, measureBackups},
 		{"scale", solo, measureScale},
 		{"arm", mixed, measureARM},

@@ -188,7 +188,7 @@ func (v volumes) threeDisks(ctx context.Context, db postgres.Database) error {
 			return err
 		}
 	}
-	rate, err := v.bulkWrite(ctx, holders[0], "bulk")
+	rate, err := v.bulkWrite(ctx, holders[0], "bulk", bulkMB)
 	if err != nil {
 		return err
 	}
