@@ -35,6 +35,7 @@ func cardFaults(o options) []cardFault {
 	return slices.DeleteFunc([]cardFault{
 		{"blackout", cardRound.blackout},
 		{"blackout and dead writer", cardRound.deadWriter},
+		{"burst", cardRound.burst},
 		{"wrong bytes", cardRound.wrongBytes},
 		{"cloned card", cardRound.clone},
 	}, func(f cardFault) bool { return !o.database || len(o.kinds) > 0 && !slices.Contains(o.kinds, f.kind) })

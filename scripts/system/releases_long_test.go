@@ -60,7 +60,7 @@ volumes: {data: {x-piccolo: {backup: {to: usb}}}}
 `
 
 // TestUpgradeProtectedVolume upgrades a cluster of the last release that has a busy database, and goes back. While the
-// versions are mixed, it takes backups and fails over from each version to the other.
+// versions are mixed, it takes backups and fails over from each version to the other, just after a bulk write.
 func TestUpgradeProtectedVolume(t *testing.T) {
 	l := lab.Up(t, 3, lab.Options{Base: "trixie", DataMB: 4096})
 	programs(t, l)
@@ -96,8 +96,13 @@ func TestUpgradeProtectedVolume(t *testing.T) {
 	for range 2 {
 		writer, mirror := m.roles()
 		m.piccolo(m.master, ok(`shop/data +usb .* ok`), "backup now shop/data")
+		written, err := m.db.Exec(t.Context(), "sh", "-ec", "head -c 60MB /dev/urandom | tee /data/bulk | cksum; sync /data/bulk")
+		m.must(err)
 		writer.PowerCut()
 		m.commitsOn(mirror)
+		if read, err := m.db.Exec(t.Context(), "sh", "-ec", "cksum </data/bulk"); err != nil || read != written {
+			t.Fatalf("on %s, the file with the checksum %q has %q: %v", mirror.Name, written, read, err)
+		}
 		m.check("power cut of "+writer.Name, false)
 		writer.Start()
 	}
