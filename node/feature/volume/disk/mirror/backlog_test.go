@@ -22,7 +22,10 @@ func (c *cluster) deferLongWrites(delay time.Duration) {
 
 // deferred returns a disk that is full of the returned data, all of which is in the backlog of b and stays there.
 func deferred(t *testing.T) (c *cluster, a, b *node, data []byte) {
-	c, a, b = pair(t, 2*mib)
+	t.Parallel()
+	c = newCluster(t, time.Second, 1, state.Record{Size: 2 * mib})
+	a, b = c.nodes["a"], c.nodes["b"]
+	c.edit(func(r *state.Record) { r.History = 64 * mib })
 	c.deferLongWrites(time.Hour)
 	data = c.fill(c.writer(), 0, 2*mib)
 	c.freeze()

@@ -61,13 +61,14 @@ func (w *writer) track() {
 		w.d.mu.Lock()
 		due := w.done
 		w.d.mu.Unlock()
+		synced := w.image.watchWrites()
 		if !sleep(w.ctx, w.d.second) {
 			return
 		}
 		w.d.mu.Lock()
 		flushed := w.flushed
 		w.d.mu.Unlock()
-		if w.sync(due) != nil {
+		if !synced() && w.sync(due) != nil {
 			return
 		}
 		if flushed != saved && w.saveProgress() != nil {

@@ -55,6 +55,8 @@ type journal struct {
 
 	// inlined and bare count the blocks since the image's last sync whose records have and lack their data.
 	inlined, bare int
+	// taken counts all blocks that were ever held, and synced is how many of them the image's last sync covered.
+	taken, synced uint64
 	// err is final, because the content of the files is unknown after it.
 	err error
 }
@@ -83,6 +85,7 @@ func (j *journal) hold(p []byte, offset int64) {
 		n++
 	}
 	le.PutUint64(j.held, uint64(n))
+	j.taken += uint64(len(p) / blockSize)
 	j.spread = j.spread || n > maxListed
 }
 
@@ -188,6 +191,7 @@ func (d *Disk) startJournal(im *image) error {
 		return err
 	}
 	lockMemory(j.held[:bankSize])
+	j.taken = uint64(j.count())
 	j.spread = j.count() > maxListed
 	im.journal = j
 	j.buf = aligned(maxRecord)
@@ -207,6 +211,23 @@ func (d *Disk) endJournal(im *image) error {
 		s.Summed = true
 		s.Journal = 0
 	})
+}
+
+// watchWrites returns a function that reports whether a later sync of the image has covered the writes so far. A bulk
+// write syncs by itself, and another sync would make its card wait for the next blocks.
+func (im *image) watchWrites() (synced func() bool) {
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	j := im.journal
+	if j == nil {
+		return func() bool { return false }
+	}
+	taken := j.taken
+	return func() bool {
+		im.mu.Lock()
+		defer im.mu.Unlock()
+		return j.err == nil && j.synced > taken
+	}
 }
 
 // The caller of the following methods holds mu.
@@ -231,8 +252,10 @@ func (im *image) commit(durable bool) error {
 
 // syncWritten syncs the blocks that have left the memory.
 func (im *image) syncWritten() error {
-	im.journal.inlined = 0
-	im.journal.bare = 0
+	j := im.journal
+	j.inlined = 0
+	j.bare = 0
+	j.synced = j.taken - uint64(j.count())
 	return im.file.Sync()
 }
 
