@@ -50,6 +50,7 @@ type Engine struct {
 	lastKnown      lastKnown
 	containerLocks locks[Container]
 	volumeLocks    locks[Volume]
+	knownVolumes   atomic.Value  // the []Volume that was listed last
 	shares         sync.Map      // the Volume values that rememberShare has kept, by name
 	unlocked       chan struct{} // signals Watch that Podman has released a lock
 

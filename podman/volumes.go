@@ -131,8 +131,15 @@ func (e *Engine) listVolumes(ctx context.Context, limit time.Duration) ([]Volume
 		}
 		all = slices.AppendSeq(all, maps.Values(locked))
 		lean.SortFunc(all, func(a, b Volume) int { return strings.Compare(a.Name, b.Name) })
+		e.knownVolumes.Store(slices.Clone(all))
 		return all, nil
 	})
+}
+
+// KnownVolumes returns the last result of Volumes without calling Podman. It may be outdated, and must not be modified.
+func (e *Engine) KnownVolumes() []Volume {
+	known, _ := e.knownVolumes.Load().([]Volume)
+	return known
 }
 
 func decodeVolume(body []byte) (Volume, error) {

@@ -33,6 +33,10 @@ func unsavedData(apps []workload.App, instances []workload.InstanceStatus) (name
 			}
 		}
 	}
+	ofApp := map[string][]workload.InstanceStatus{}
+	for _, i := range instances {
+		ofApp[i.App] = append(ofApp[i.App], i)
+	}
 	for _, app := range apps {
 		for _, svc := range app.Services {
 			for _, m := range svc.Spec.Mounts {
@@ -42,9 +46,9 @@ func unsavedData(apps []workload.App, instances []workload.InstanceStatus) (name
 					add(path + " (read-only in " + app.Name + ")")
 				}
 			}
-			for _, i := range instances {
+			for _, i := range ofApp[app.Name] {
 				for _, target := range svc.AnonymousData(i) {
-					if i.App == app.Name && i.Service == svc.Name && !app.ProtectsPath(svc.Name, target) {
+					if i.Service == svc.Name && !app.ProtectsPath(svc.Name, target) {
 						add(target + " (anonymous volume of " + app.Name + "/" + svc.Name + ")")
 					}
 				}

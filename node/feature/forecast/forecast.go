@@ -101,6 +101,11 @@ func (s *server) current() (loss.Forecast, error) {
 func (s *server) forecastFor(c loss.Cluster) loss.Forecast {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.ofAllNodes(c)
+}
+
+// ofAllNodes is forecastFor for a caller that holds mu.
+func (s *server) ofAllNodes(c loss.Cluster) loss.Forecast {
 	if !reflect.DeepEqual(&c, s.lastFacts) {
 		s.last = c.Nodes()
 		s.lastFacts = &c
@@ -124,7 +129,7 @@ func (s *server) get(ctx context.Context, p auth.Principal, q ForecastQuery) (lo
 	case q.Site != "":
 		f, err = ofSite(c, q.Site)
 	default:
-		f = c.Nodes()
+		f = s.ofAllNodes(c)
 		if len(topology.Sites(s.h.Cluster.Nodes())) > 1 {
 			f.Sites = c.Sites()
 		}

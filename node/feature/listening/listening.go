@@ -91,13 +91,21 @@ func (c *checker) check(ctx context.Context, selected func(app string) bool) []a
 // paused, because its instances may belong to different revisions.
 func (c *checker) subjects() (subjects []subject) {
 	statuses, instances := c.h.Status().Overview()
+	ofApp := map[string][]*workload.InstanceStatus{}
+	for n, i := range instances {
+		ofApp[i.App] = append(ofApp[i.App], &instances[n])
+	}
+	running := map[string]workload.App{}
+	for _, app := range c.h.Apps() {
+		running[app.Name] = app
+	}
 	for _, status := range statuses {
-		app, err := c.h.Revisions().Running(status.Name)
-		if err != nil || !status.Settled() || status.State == workload.AppPaused {
+		app, readable := running[status.Name]
+		if !readable || !status.Settled() || status.State == workload.AppPaused {
 			continue
 		}
-		for _, i := range instances {
-			if i.App != app.Name || !i.Ready() || i.StartedAt == nil {
+		for _, i := range ofApp[app.Name] {
+			if !i.Ready() || i.StartedAt == nil {
 				continue
 			}
 			if ports := publishedPorts(app, i.Service); len(ports) > 0 {

@@ -158,18 +158,25 @@ func (s *server) copiesOf(ref string) []VolumeCopy {
 func (s *server) copies() []VolumeCopy {
 	list := []VolumeCopy{}
 	volumes := s.places.All()
+	type identity struct{ ref, key string }
+	places := map[identity]transfer.Place{}
+	listed := map[string]bool{}
+	for _, v := range volumes {
+		places[identity{v.Ref(), v.Key}] = v.Place
+		listed[v.Key] = true
+	}
 	for _, kept := range s.Cluster.Volumes() {
 		c := VolumeCopy{KeptVolume: kept, key: kept.Name, place: transfer.Place{Volume: kept.Name}}
-		isThisVolume := func(v place.Volume) bool { return v.Ref() == c.Ref() && v.Key == c.key }
-		if i := slices.IndexFunc(volumes, isThisVolume); i >= 0 {
-			c.place = volumes[i].Place
+		if p, mounted := places[identity{c.Ref(), c.key}]; mounted {
+			c.place = p
 		}
 		list = append(list, c)
 	}
 
 	// Podman does not list host paths. Take them from the apps, and from the records of those that no app mounts.
 	addUnmounted := func(key, path string) {
-		if path != "" && !slices.ContainsFunc(volumes, func(v place.Volume) bool { return v.Key == key }) {
+		if path != "" && !listed[key] {
+			listed[key] = true
 			volumes = append(volumes, place.Volume{
 				Data:  workload.Data{Key: key, Path: path},
 				Place: transfer.Place{Path: path},
@@ -266,7 +273,7 @@ func (s *server) measure(ctx context.Context, list []VolumeCopy, limit time.Dura
 				return nil
 			}
 			list[i].Former = s.formerRef(ctx, c)
-			u, err := transfer.On(s.Host, c.Node).Stat(ctx, c.place) // zero after an error
+			u, err := transfer.On(s.Host, c.Node).StatForDisplay(ctx, c.place) // zero after an error
 			list[i].Missing = err == nil && !u.Exists && !c.Old
 			list[i].Replaced = u.Kept
 			if u.Exists {

@@ -15,7 +15,7 @@ import (
 func (s *server) readOnlyPaths(ctx context.Context, p auth.Principal, q VolumeQuery) (list []VolumeCopy) {
 	for _, app := range s.Apps() {
 		selected := q.ReadOnly && (q.App == "" || q.App == app.Name)
-		if !selected || !p.Sees(app.Name) {
+		if !selected || !p.Sees(app.Name) || !slices.ContainsFunc(app.Services, mountsFiles) {
 			continue
 		}
 		readers := s.readersByPath(ctx, app)
@@ -40,6 +40,9 @@ func (s *server) readOnlyPaths(ctx context.Context, p auth.Principal, q VolumeQu
 	}
 	return list
 }
+
+// mountsFiles reports whether a service has secrets or configs, as which the read-only paths of a project are mounted.
+func mountsFiles(s workload.Service) bool { return len(s.Spec.Secrets)+len(s.Spec.Configs) > 0 }
 
 // readersByPath returns the services that mount each read-only path of an app's project. If the cluster has no project,
 // a directory is named by its path in the container.

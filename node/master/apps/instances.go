@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"slices"
 
 	"piccolo.io/piccolo/node/workload"
@@ -17,12 +18,15 @@ func (m *Manager) Instances(app string) []workload.InstanceStatus {
 func (m *Manager) Placed(app string) []workload.InstanceStatus { return m.withPlaced(app, nil) }
 
 func (m *Manager) withPlaced(app string, unplaced []workload.InstanceStatus) []workload.InstanceStatus {
-	out := append([]workload.InstanceStatus{}, unplaced...)
+	out := append([]workload.InstanceStatus{}, ofApp(app, unplaced, statusApp)...)
 	var dropped []workload.InstanceStatus
 	for _, n := range m.opts.Nodes.All() {
 		plan, _ := m.opts.Plans.Get(n.Key)
 		report, reported := m.opts.Reports.Get(n.Key)
 		running := m.outlivingDaemon(n.Value, report.Value)
+		plan.Value.Instances = ofApp(app, plan.Value.Instances, instanceApp)
+		report.Value.Instances = ofApp(app, report.Value.Instances, statusApp)
+		planned := byID(plan.Value.Instances)
 		for _, i := range instancesOf(n.Value, plan.Value, report.Value, reported) {
 			if running[i.ID] {
 				i.SetWhy(workload.ReasonDaemonStopped.Say(workload.DaemonStopped))
@@ -31,8 +35,7 @@ func (m *Manager) withPlaced(app string, unplaced []workload.InstanceStatus) []w
 				i.Reason = "the node runs a plan that the masters have lost: " +
 					"see `piccolo node plan " + n.Value.Name + "`"
 			}
-			planned := slices.ContainsFunc(plan.Value.Instances, func(p workload.Instance) bool { return p.ID == i.ID })
-			if planned || m.opts.Contested(n.Key) {
+			if planned[i.ID] != nil || m.opts.Contested(n.Key) {
 				out = append(out, i)
 			} else {
 				dropped = append(dropped, i)
@@ -41,9 +44,33 @@ func (m *Manager) withPlaced(app string, unplaced []workload.InstanceStatus) []w
 	}
 	markReplaced(dropped, out)
 	out = append(out, dropped...)
-	out = slices.DeleteFunc(out, func(i workload.InstanceStatus) bool { return app != "" && i.App != app })
 	lean.SortFunc(out, workload.InstanceStatus.Compare)
 	return out
+}
+
+// ofApp returns the elements that belong to an app, or the list itself if app is "". Many callers ask for each app in
+// turn, so it does not copy the elements of the others.
+func ofApp[E any](app string, list []E, appOf func(*E) string) (selected []E) {
+	if app == "" {
+		return list
+	}
+	for n := range list {
+		if appOf(&list[n]) == app {
+			selected = append(selected, list[n])
+		}
+	}
+	return selected
+}
+
+func instanceApp(i *workload.Instance) string     { return i.App }
+func statusApp(i *workload.InstanceStatus) string { return i.App }
+
+func byID(instances []workload.Instance) map[string]*workload.Instance {
+	index := make(map[string]*workload.Instance, len(instances))
+	for n := range instances {
+		index[instances[n].ID] = &instances[n]
+	}
+	return index
 }
 
 // markReplaced marks the instances that have left the plan as Stopping if their successors are ready. An update is
@@ -64,15 +91,16 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 	var out []workload.InstanceStatus
 	known := map[string]bool{}
 	lost := n.Lost()
+	planned := byID(plan.Instances)
+	unplanned := &workload.Instance{}
 	for _, s := range report.Instances {
 		s.Node = n.ID
 		s.NodeName = n.Name
 		known[s.ID] = true
 		s.SetWhy(s.Why()) // a stored report of format 2 has no code
 		// A command can see the effect of a stop on the app before the node reports it.
-		toStop := slices.ContainsFunc(plan.Instances, func(i workload.Instance) bool {
-			return i.ID == s.ID && i.Stopped && !i.Finish
-		})
+		wanted := cmp.Or(planned[s.ID], unplanned)
+		toStop := wanted.Stopped && !wanted.Finish
 		stopped := s.Halted || toStop && s.State == workload.StateBackOff
 		if toStop && !lost && s.State.Runs() {
 			s.State = workload.StateStopping
@@ -84,12 +112,10 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 		} else if stopped && n.Status == topology.StatusMaintenance {
 			s.SetWhy(workload.ReasonMaintenance.Say(workload.StoppedInMaintenance))
 		}
-		waiting := func(i workload.Instance) bool { return i.ID == s.ID && i.Wait != "" }
-		if at := slices.IndexFunc(plan.Instances, waiting); at >= 0 && s.Halted && !lost {
-			s.SetWhy(workload.Say(plan.Instances[at].Wait))
+		if wanted.Wait != "" && s.Halted && !lost {
+			s.SetWhy(workload.Say(wanted.Wait))
 		}
-		displaced := func(i workload.Instance) bool { return i.ID == s.ID && i.Displaced }
-		if s.Halted && !lost && slices.ContainsFunc(plan.Instances, displaced) {
+		if wanted.Displaced && s.Halted && !lost {
 			s.SetWhy(workload.ReasonDisplaced.Say(workload.StoppedForPriority))
 		}
 		out = append(out, s)

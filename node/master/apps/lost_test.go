@@ -58,9 +58,9 @@ func TestReplacedInstanceIsStoppingBeforeItsNodeReportsIt(t *testing.T) {
 			t.Parallel()
 			c := startCluster(t, false, func(o *Options) { o.Contested = func(string) bool { return test.contested } })
 			n := c.ready("a")
-			plan := workload.Plan{Node: n.ID, Instances: []workload.Instance{{ID: "new"}}}
+			plan := workload.Plan{Node: n.ID, Instances: []workload.Instance{{ID: "new", App: "shop"}}}
 			if test.oldPlanned {
-				plan.Instances = append(plan.Instances, workload.Instance{ID: "old"})
+				plan.Instances = append(plan.Instances, workload.Instance{ID: "old", App: "shop"})
 			}
 			putRow(t, c.opts.Plans, n.ID, plan)
 			putRow(t, c.opts.Reports, n.ID, workload.Report{Node: n.ID, Instances: []workload.InstanceStatus{

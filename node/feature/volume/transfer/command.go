@@ -42,6 +42,8 @@ type job struct {
 	// ID names the staging directory.
 	ID      string  `json:"id,omitempty"`
 	Options Options `json:"options,omitzero"`
+	// ForDisplay is set by StatForDisplay.
+	ForDisplay bool `json:"for_display,omitempty"`
 	// OnHostPath is isHostPath of the place that the master has named. The node sets it.
 	OnHostPath bool `json:"on_host_path,omitempty"`
 	// Delivery is set for the jobs on project files.

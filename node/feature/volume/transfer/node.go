@@ -154,6 +154,12 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 	if j.Do == doRemove && volume != "" { // the replaced contents are in the volume's directory too
 		return r, RemoveVolume(ctx, n.Node, volume)
 	}
+	if j.ForDisplay {
+		if path := n.findKnown(j.Place); path != "" {
+			r.Usage, err = stat(ctx, path)
+			return r, err
+		}
+	}
 	path, err := n.find(ctx, j.Place)
 	if err == nil && path == "" && j.Do == doStage {
 		path, err = n.create(context.WithoutCancel(ctx), j.Place) // must finish, or the volume could be left behind
@@ -216,9 +222,23 @@ func (n local) find(ctx context.Context, p Place) (string, error) {
 		return securejoin.SecureJoinVFS("/", p.Path, guardedLinks(p.Binds))
 	}
 	all, err := n.Podman.Volumes(ctx)
-	i := slices.IndexFunc(all, func(v podman.Volume) bool { return v.Name == p.Volume })
-	if err != nil || i < 0 {
+	if err != nil {
 		return "", err
+	}
+	return findVolume(all, p)
+}
+
+// findKnown is like find without asking Podman. It returns "" unless the place is a known volume that is still there.
+func (n local) findKnown(p Place) string {
+	path, _ := findVolume(n.Podman.KnownVolumes(), p) // find reports the errors
+	return path
+}
+
+// findVolume returns the directory of a place among Podman's volumes, or "" if it is not among them.
+func findVolume(all []podman.Volume, p Place) (string, error) {
+	i := slices.IndexFunc(all, func(v podman.Volume) bool { return v.Name == p.Volume })
+	if i < 0 {
+		return "", nil
 	}
 	v := all[i]
 	owner := v.Labels[workload.LabelApp]

@@ -132,6 +132,13 @@ func (n Node) Stat(ctx context.Context, p Place) (Usage, error) {
 	return r.Usage, err
 }
 
+// StatForDisplay is like Stat, but may take a volume's driver and owner from the node's last list of volumes. That
+// saves starting Podman's service. No decision may depend on the result.
+func (n Node) StatForDisplay(ctx context.Context, p Place) (Usage, error) {
+	r, err := n.run(ctx, job{Do: doStat, Place: p, ForDisplay: true}, nil, nil)
+	return r.Usage, err
+}
+
 // Exists reports whether the node has a place.
 func (n Node) Exists(ctx context.Context, p Place) (bool, error) {
 	r, err := n.run(ctx, job{Do: doExists, Place: p}, nil, nil)
