@@ -195,4 +195,6 @@ type Version struct {
 	Go   string `json:"go"`
 	OS   string `json:"os"`
 	Arch string `json:"arch"`
+	// Now is the time by the server's clock.
+	Now time.Time `json:"now,omitzero"`
 }

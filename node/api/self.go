@@ -93,6 +93,7 @@ func (s *Service) getVersion(_ context.Context, _ auth.Principal, _ op.None) (Ve
 		Go:      runtime.Version(),
 		OS:      runtime.GOOS,
 		Arch:    runtime.GOARCH,
+		Now:     s.Now(),
 	}, nil
 }
 

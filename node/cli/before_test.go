@@ -2,11 +2,14 @@ package cli
 
 import (
 	"bytes"
+	"net"
+	"net/http"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/cli/internal/display"
 )
 
@@ -25,6 +28,33 @@ func TestFutureTimeIsShownAsClockError(t *testing.T) {
 	a.Now = func() time.Time { return now }
 	if a.PrintStaleNotice(&later); !strings.Contains(printed.String(), "(this node's clock is behind): this node's local view") {
 		t.Errorf("notice = %q, want a note about the clock", printed.String())
+	}
+}
+
+// A status costs the node much more than its version. TestAgesByTheNodesClock has a node of format 5.
+func TestNodesClockIsReadFromItsVersion(t *testing.T) {
+	t.Parallel()
+	f := newFakeServer()
+	f.now = time.Unix(0, 0).Add(60 * 24 * time.Hour)
+	mux := http.NewServeMux()
+	mux.Handle("/", f.handler())
+	mux.HandleFunc("GET /api/v1/version", func(w http.ResponseWriter, _ *http.Request) {
+		f.write(w, http.StatusOK, "application/json", api.Version{Now: f.now.Add(time.Second)})
+	})
+	mux.HandleFunc("GET /api/v1/status", func(http.ResponseWriter, *http.Request) { t.Error("ps asked for the status") })
+	socket := filepath.Join(t.TempDir(), "p.sock")
+	listener, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &http.Server{Handler: mux}
+	defer server.Close()
+	go server.Serve(listener)
+
+	var out, errs bytes.Buffer
+	code := Run(t.Context(), []string{"piccolo", "--server", "unix://" + socket, "ps"}, Streams{Out: &out, Err: &errs}, Environment{})
+	if want := " 10m ago "; code != 0 || !strings.Contains(out.String(), want) {
+		t.Errorf("exit code %d, without %q:\n%s%s", code, want, &out, &errs)
 	}
 }
 

@@ -50,6 +50,8 @@ type HTTPOptions struct {
 	// FellBack, if not nil, is called during dialing with the host:port of the unreachable master and of its
 	// replacement.
 	FellBack func(lost, answers string)
+	// Waiting, if not nil, is called before each call that neither streams nor transfers data, and its result afterward.
+	Waiting func() (end func())
 	// TLS is required with Server. Use pki.ClientTLS, or pki.EnrolTLS if only the CA fingerprint is known. It may
 	// include a client certificate.
 	TLS *tls.Config
@@ -66,6 +68,9 @@ type HTTPOptions struct {
 func (o *HTTPOptions) validate() error {
 	o.Timeout = cmp.Or(o.Timeout, 15*time.Second)
 	o.Silence = cmp.Or(o.Silence, 40*time.Second)
+	if o.Waiting == nil {
+		o.Waiting = func() func() { return func() {} }
+	}
 	switch {
 	case (o.Socket == "") == (o.Server == ""):
 		return errors.New("client: exactly one of Socket and Server is required")
@@ -174,6 +179,7 @@ func (c *HTTP) Do(ctx context.Context, method, path string, in, out any) (asOf *
 		}
 	}
 	read := reads(method, path)
+	defer c.opts.Waiting()()
 	err = c.failOver(ctx, read, func() error {
 		ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 		defer cancel()

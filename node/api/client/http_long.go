@@ -25,6 +25,7 @@ func (c *HTTP) Stream(ctx context.Context, method, path string, in, out any) err
 	read := reads(method, path)
 	to, downloads := out.(io.Writer)
 	if !downloads {
+		defer c.opts.Waiting()()
 		attempt := func() error { return c.streamOnce(ctx, method, path, in, out) }
 		return c.failOver(ctx, read, func() error { return c.repeat(ctx, read, attempt) })
 	}

@@ -5582,6 +5582,7 @@ components:
         api: {description: '`api` lists the supported versions of the REST `api`.', items: {type: string}, type: array}
         arch: {type: string}
         go: {description: '`go`, `os` and `arch` are the `go` version and target platform of the build.', type: string}
+        now: {description: '`now` is the time by the server''s clock.', format: date-time, type: string}
         os: {type: string}
         version: {description: '`version` is the server''s Piccolo version.', type: string}
       required: [version, api, go, os, arch]

@@ -19,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cli/internal/display"
 	"piccolo.io/piccolo/node/cluster/config"
@@ -51,7 +52,7 @@ type Target struct {
 // DialTarget returns a client for a Target. It does not connect.
 func (a *Session) DialTarget(t Target) (c *client.HTTP, err error) {
 	if t.Socket != "" {
-		c, err = client.NewHTTP(client.HTTPOptions{Socket: t.Socket})
+		c, err = client.NewHTTP(client.HTTPOptions{Socket: t.Socket, Waiting: a.waiting.begin})
 	} else {
 		unchanged := *a // DialServer sets Remote
 		c, err = unchanged.DialServer(t.Server, t.Token, t.Masters...)
@@ -113,6 +114,7 @@ func (a *Session) DialServer(server, token string, others ...string) (*client.HT
 	}
 	return client.NewHTTP(client.HTTPOptions{
 		Server: withPort(server), Fallbacks: others, TLS: config, Token: auth.Secret(t.Reveal()),
+		Waiting: a.waiting.begin,
 		FellBack: func(lost, answers string) {
 			a.Notef("master https://%s is unavailable; using https://%s", lost, answers)
 		},
@@ -139,7 +141,7 @@ func withPort(server string) string {
 
 // DialLocal returns a client for the socket of this machine's daemon.
 func (a *Session) DialLocal() (*client.HTTP, error) {
-	return client.NewHTTP(client.HTTPOptions{Socket: a.Settings.Options().Socket()})
+	return client.NewHTTP(client.HTTPOptions{Socket: a.Settings.Options().Socket(), Waiting: a.waiting.begin})
 }
 
 // NoDaemon adds a hint to err if no daemon is running because this machine is not in a cluster. It returns other errors
@@ -300,13 +302,25 @@ func nodeClock(ctx context.Context, conn *client.HTTP, own func() time.Time) fun
 	ahead := sync.OnceValue(func() time.Duration {
 		ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 		defer cancel()
-		answer, err := conn.Stale().Status(ctx)
-		if now := answer.Value.Self.Now; err == nil && !now.IsZero() {
+		if now := nodeTime(ctx, conn); !now.IsZero() {
 			return now.Sub(own())
 		}
 		return 0
 	})
-	return func() time.Time { return own().Add(ahead()) }
+	return func() time.Time {
+		offset := ahead() // first, because the request may take long
+		return own().Add(offset)
+	}
+}
+
+// nodeTime returns the time of the node behind conn, or the zero time if it does not answer.
+func nodeTime(ctx context.Context, conn *client.HTTP) time.Time {
+	if version, err := api.GetVersion.Call(ctx, conn, op.None{}); err == nil && !version.Now.IsZero() {
+		return version.Now
+	}
+	// A node of format 5 has the time only in its status, which takes much longer.
+	status, _ := conn.Stale().Status(ctx)
+	return status.Value.Self.Now
 }
 
 // unavailableTimeout is how long to retry an unavailable master. It is long enough for the other masters to reboot.

@@ -27,6 +27,7 @@ func (a *Session) Paint(c display.Color, s string) string {
 
 // Notef prints a line to stderr.
 func (a *Session) Notef(format string, args ...any) {
+	a.waiting.erase()
 	fmt.Fprintf(a.Streams.Err, format+"\n", args...)
 }
 

@@ -30,6 +30,7 @@ func (s *StepPrinter) Show(p op.Progress) {
 		s.Session.Notef("")
 	}
 	s.step = p.Text
+	s.Session.waiting.cover(p.Text != "")
 	switch line := "· " + display.Sanitize(p.Text); {
 	case p.Text == "":
 	case !terminal && next:

@@ -66,6 +66,8 @@ type Session struct {
 	context string
 	// pinned is the fingerprint of the CA that a remote server must have.
 	pinned string
+	// waiting is nil unless Streams.Err is a terminal.
+	waiting *waitingLine
 }
 
 // NewSession returns a session whose settings are not resolved yet.
@@ -76,7 +78,7 @@ func NewSession(s Streams, env Environment) *Session {
 	if env.Lookup == nil {
 		env.Lookup = func(string) (string, bool) { return "", false }
 	}
-	return &Session{
+	a := &Session{
 		Streams:    s,
 		Env:        env,
 		Settings:   settings.Values{},
@@ -84,6 +86,10 @@ func NewSession(s Streams, env Environment) *Session {
 		IsTerminal: display.IsTerminal,
 		Now:        time.Now,
 	}
+	if display.IsTerminal(s.Err) {
+		a.waiting = &waitingLine{terminal: s.Err}
+	}
+	return a
 }
 
 // NodeOptions returns the node's options without the daemon-only ones.
