@@ -72,7 +72,7 @@ var owners = []struct {
 	{"go.yaml.in/yaml/v3", nil}, // compose-go uses v4
 	{"golang.org/x/text/encoding", []string{"topology/textfile"}},
 	{"github.com/shirou/gopsutil", []string{"readiness", "node/agent", "node/host/machine"}},
-	{"github.com/chromedp/", nil}, // for tests only
+	{"github.com/chromedp/", []string{"scripts/bench"}}, // for tests and benchmarks only
 	{"github.com/vishvananda/", []string{"node/host/netmon", "node/network"}},
 }
 

@@ -100,7 +100,7 @@ func parse(args []string, talk io.Writer) (options, error) {
 	f.StringVar(&nodes, "nodes", "3,2,5,10", "cluster sizes, 2 to 50; only idle, rest, plan and detect use more than the first")
 	f.StringVar(&instances, "instances", "1,10,50", "instance counts of the deployed apps, 1 to 200")
 	f.StringVar(&simulated, "simulated", "10,30,63,200", "numbers of simulated subs in the scale group, 2 to 200; above 63 builds a binary")
-	f.StringVar(&apps, "apps", "25,250", "numbers of apps in the scale group, 1 to 900")
+	f.StringVar(&apps, "apps", "25,250", "numbers of apps in the scale group, 1 to 900; the listings group uses the largest")
 	f.IntVar(&o.children, "children", 20, "number of child clusters, 2 to 40")
 	f.DurationVar(&o.cut, "cut", 2*time.Minute, "how long a cluster is cut off from its parent")
 	f.IntVar(&o.runs, "runs", 30, "samples of each join, fault and change, 1 to 1000")

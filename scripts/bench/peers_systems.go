@@ -43,8 +43,6 @@ type peerService struct {
 	port int
 	// host is the name of a website. Only Piccolo has them.
 	host string
-	// probed adds an HTTP probe every 5 s. Only Piccolo has them.
-	probed bool
 	// eager sets Piccolo's move_after to 0.
 	eager bool
 	// logging replaces the web server by a program that logs a line every 5 s.
@@ -109,9 +107,6 @@ func (*piccoloSystem) deploy(s peerService) string {
 	}
 	if s.eager {
 		lines = append(lines, "x-piccolo: {move_after: 0s}")
-	}
-	if s.probed {
-		lines = append(lines, "x-piccolo: {probes: {live: {http: 8080/healthz, interval: 5s}}}")
 	}
 	if s.replicas == 0 {
 		lines = append(lines, "deploy:", "  mode: global")

@@ -53,13 +53,8 @@ func trials(imageMB int) []trial {
 		{"cable", 1, nil, (*testbed).unplugs, seconds("cable pulled → the only replica answers elsewhere")},
 		{"eager", 1, []string{previousName, "Swarm", "Nomad"}, (*testbed).eagerUnplugs, seconds("the same with move_after: 0s")},
 		{"health", once, []string{"Nomad"}, (*testbed).health, []metric{{Name: "20 health checks every 5 s: CPU of one core", Unit: "%"}}},
-		{"probes", once, []string{previousName, "Swarm", "Nomad"}, (*testbed).probes, []metric{{Name: "20 HTTP probes every 5 s: CPU of one core", Unit: "%"}}},
 		{"port", 1, nil, (*testbed).port, requests("published port")},
 		{"website", 1, []string{"Swarm", "Nomad"}, (*testbed).website, requests("website by name")},
-		{"thirty", 1, []string{"Swarm", "Nomad"}, (*testbed).thirty, []metric{
-			{Name: "deploy of 30 services: the master's CPU time", Unit: "s"},
-			{Name: "deploy of 30 services: written by the master", Unit: "KB"},
-		}},
 		{"cold", 1, nil, (*testbed).coldStarts, seconds("power on → 30 containers run on 3 boards")},
 		{"image", 1, nil, (*testbed).images, seconds(image + " → it runs on 5 boards")},
 		{"uplink", 1, nil, (*testbed).uplinkImages, seconds(image + " over 20 Mbit/s → it runs on 5 boards")},
@@ -125,24 +120,6 @@ func (c *testbed) idle(ctx context.Context, m []metric, runs int) error {
 func (c *testbed) health(ctx context.Context, m []metric, runs int) error {
 	s := pinned("checked", c.boards[1], 20, 0)
 	s.image = checkedImage
-	return c.checks(ctx, m[0], runs, s)
-}
-
-func (c *testbed) probes(ctx context.Context, m []metric, runs int) error {
-	s := pinned("probed", c.boards[1], 20, 0)
-	s.probed = true
-	if err := lab.Sleep(ctx, c.opts.settle); err != nil {
-		return err
-	}
-	cpu, _, err := c.observe(ctx, c.boards[1], c.opts.window/10)
-	if err != nil {
-		return err
-	}
-	c.recordAs("empty sub", m[0], cpu)
-	return c.checks(ctx, m[0], runs, s)
-}
-
-func (c *testbed) checks(ctx context.Context, m metric, runs int, s peerService) error {
 	if _, err := c.deploy(ctx, c.running(20), s); err != nil {
 		return err
 	}
@@ -154,7 +131,7 @@ func (c *testbed) checks(ctx context.Context, m metric, runs int, s peerService)
 		if err != nil {
 			return err
 		}
-		c.record(m, cpu)
+		c.record(m[0], cpu)
 	}
 	return nil
 }
@@ -426,30 +403,6 @@ func parseWrk(out string) (rate float64, p99 time.Duration, err error) {
 	p99, err1 := time.ParseDuration(found[1])
 	rate, err2 := strconv.ParseFloat(found[2], 64)
 	return rate, p99, errors.Join(err1, err2)
-}
-
-// thirty measures the master's daemon and data disk. It waits for the snapshot that a new cluster saves after a minute.
-func (c *testbed) thirty(ctx context.Context, m []metric, runs int) error {
-	for range runs {
-		before, err := c.boards[0].costAfter(ctx, max(storeLag, 7*c.opts.settle-time.Since(c.created)))
-		if err != nil {
-			return err
-		}
-		c.deployed = append(c.deployed, "thirty")
-		if _, err := c.sh(ctx, c.boards[0], "piccolo deploy -f - <<'END'\n"+thirtyServices("")+"END"); err != nil {
-			return err
-		}
-		after, err := c.boards[0].costAfter(ctx, storeLag)
-		if err != nil {
-			return err
-		}
-		c.record(m[0], (after.cpu - before.cpu).Seconds())
-		c.record(m[1], float64(after.data-before.data)/1000)
-		if err := c.clear(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func (c *testbed) coldStarts(ctx context.Context, m []metric, runs int) error {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -86,6 +87,19 @@ func measureScale(ctx context.Context, s *session, c *cluster) error {
 	if err != nil {
 		return err
 	}
+	f := &fleet{cluster: c, model: model}
+	return f.withAgents(ctx, func(ctx context.Context) error {
+		for _, apps := range s.opts.apps {
+			if err := f.measure(ctx, apps); err != nil {
+				return fmt.Errorf("%d apps: %w", apps, err)
+			}
+		}
+		return nil
+	})
+}
+
+// withAgents calls measure while the simulated subs are members of the cluster.
+func (f *fleet) withAgents(ctx context.Context, measure func(context.Context) error) error {
 	// Each dial in the lab hands a processor to a new thread, which would stall all agents on a busy machine.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(max(8, runtime.NumCPU())))
 	dir, err := os.MkdirTemp("", "bench-scale")
@@ -98,19 +112,13 @@ func measureScale(ctx context.Context, s *session, c *cluster) error {
 	g, ctx := errgroup.WithContext(ctx)
 	measured := errors.New("measured")
 	g.Go(func() error {
-		f := &fleet{cluster: c, model: model}
 		if err := f.enroll(ctx, g, dir); err != nil {
 			return err
 		}
-		for _, apps := range s.opts.apps {
-			if err := f.measure(ctx, apps); err != nil {
-				return fmt.Errorf("%d apps: %w", apps, err)
-			}
-		}
-		return measured // stops the agents
+		return cmp.Or(measure(ctx), measured) // either stops the agents
 	})
 	if err := g.Wait(); !errors.Is(err, measured) {
-		return withConsole(c.master(), err)
+		return withConsole(f.master(), err)
 	}
 	return nil
 }
@@ -190,13 +198,14 @@ func (f *fleet) deployNext(ctx context.Context) error {
 	return err
 }
 
-// grow deploys apps until there are the given number, and waits until they run. The agents skip the plans in between.
-func (f *fleet) grow(ctx context.Context, apps int) error {
+// grow calls deployNext until there are the given number of apps, and waits until they run. The agents skip the plans
+// in between.
+func (f *fleet) grow(ctx context.Context, apps int, deployNext func(context.Context) error) error {
 	for _, a := range f.agents {
 		a.paused.Store(true)
 	}
 	for f.apps < apps {
-		if err := f.deployNext(ctx); err != nil {
+		if err := deployNext(ctx); err != nil {
 			return err
 		}
 	}
@@ -212,7 +221,7 @@ func (f *fleet) grow(ctx context.Context, apps int) error {
 
 // measure measures the idle master with the given number of apps, and then further deploys.
 func (f *fleet) measure(ctx context.Context, apps int) error {
-	if err := f.grow(ctx, apps); err != nil {
+	if err := f.grow(ctx, apps, f.deployNext); err != nil {
 		return err
 	}
 	if err := errors.Join(f.converged(ctx), f.relayed(ctx), lab.Sleep(ctx, min(f.s.opts.settle, 3*time.Second))); err != nil {
@@ -253,7 +262,7 @@ func (f *fleet) measure(ctx context.Context, apps int) error {
 	return f.deploys(ctx, row("one deploy, CPU", "s"), row("one deploy, written", "KB"), row("one deploy, traffic", "KB"))
 }
 
-// forecasts measures the request of `piccolo forecast`, which the master computes each time.
+// forecasts measures the request of `piccolo forecast`.
 func (f *fleet) forecasts(ctx context.Context, took *figure) error {
 	if len(f.agents) <= 10 && f.apps <= 250 {
 		took.held(atMost(0.2, "≤ 200 ms"))

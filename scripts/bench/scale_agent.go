@@ -123,7 +123,7 @@ func (a *agent) register(ctx context.Context, dir string, token auth.Token) erro
 	tunnelKey := sha256.Sum256(key)
 	a.report = workload.Report{
 		Node: identity.ID(), Complete: true, Key: key, TunnelKey: tunnelKey[:], Format: topology.Format,
-		Resources: topology.Resources{CPU: 4, Memory: 4096, Disk: 32}, Platform: topology.Platform{OS: "linux", Arch: "arm64"},
+		Resources: topology.Resources{CPU: 4, Memory: 4096, Disk: 32}, Platform: topology.Platform{OS: "linux", Arch: runtime.GOARCH},
 		Version: "simulated", PodmanVersion: "5.4.2", Networks: []string{"podman"},
 	}
 	config, _, err := pki.EnrolTLS(token.Fingerprint, clock)
@@ -200,8 +200,17 @@ func (a *agent) run(ctx context.Context) error {
 			if ping := m.GetPing(); ping != 0 {
 				err = stream.Send(piccolov1.FromAnswer(workload.Answer{Pong: ping}))
 			}
+			if query := m.GetStatsQuery(); query != 0 {
+				err = stream.Send(piccolov1.FromAnswer(workload.Answer{Stats: &workload.StatsAnswer{Query: query}}))
+			}
 			if err != nil {
 				return err
+			}
+			if m.GetOpen() != nil {
+				g.Go(func() error {
+					_ = answerStream(ctx, a.rpc, id, *m.Notice().Open) // the master notices a missing answer
+					return nil
+				})
 			}
 			if m.GetPlanRevision() != 0 && !a.paused.Load() {
 				wake.Up(a.planned)
@@ -283,6 +292,7 @@ func (a *agent) apply(ctx context.Context, plan workload.Plan) error {
 	}
 	r, starting := &a.report, false
 	r.Instances, r.Containers = nil, nil
+	r.Volumes = workload.MountedVolumes(plan.Instances)
 	for _, i := range plan.Instances {
 		at, state := since[i.ID], workload.StateHealthy
 		if at.IsZero() {

@@ -91,6 +91,7 @@ const (
 	stored               // in one of three nodes with systemd and room for protected volumes
 	carded               // in the same with models of SD cards
 	shelved              // in one of a single master with room for a photo library
+	homely               // in one of three nodes with systemd, which simulated subs join later
 	solo                 // in one of a single master, for each number of simulated subs
 	mixed                // in one of two nodes, beside two unused boards and an emulated one
 )
@@ -126,6 +127,7 @@ func groups() []group {
 		{"bulk", carded, measureBulk},
 		{"bulk-2gb", carded, measureLargeBulk},
 		{"backups", shelved, measureBackups},
+		{"listings", homely, measureListings},
 		{"scale", solo, measureScale},
 		{"arm", mixed, measureARM},
 	}
@@ -190,6 +192,8 @@ func (s *session) places() (out []place) {
 	out = append(out, place{shape{nodes: 3, masters: 1, images: true, systemd: true, dataMB: 6144}, []where{stored}})
 	out = append(out, place{shape{nodes: 3, masters: 1, images: true, systemd: true, cards: true}, []where{carded}})
 	out = append(out, place{shape{nodes: 1, masters: 1, images: true, dataMB: libraryDiskMB(s.opts)}, []where{shelved}})
+	household := shape{nodes: 3, masters: 1, images: true, systemd: true, dataMB: 6144, simulated: householdSubs}
+	out = append(out, place{household, []where{homely}})
 	for _, l := range links() {
 		out = append(out, place{shape{nodes: 3, masters: 1, link: l.profile}, []where{linked}})
 	}

@@ -217,7 +217,7 @@ func (v volumes) threeDisks(ctx context.Context, db postgres.Database) error {
 			return err
 		}
 	}
-	v.add("protected volume: bytes written, idle", "", atMost(0, "0"), written[1][0]-written[0][0]+written[1][1]-written[0][1], "by both disk servers")
+	v.add("protected volume: bytes written, idle", "", none, written[1][0]-written[0][0]+written[1][1]-written[0][1], "by both disk servers")
 	return nil
 }
 

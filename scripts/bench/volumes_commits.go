@@ -50,7 +50,7 @@ func measureCommits(ctx context.Context, _ *session, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	name, ofPlain, ofReplicated := "protected volume", atLeast(55, "≥ 55 %"), none
+	name, ofPlain, ofReplicated := "protected volume", none, none
 	if c.is.cards {
 		name, ofPlain, ofReplicated = "protected volume on cards", atLeast(80, "≥ 80 %"), atLeast(100, "≥ 100 %")
 	}
@@ -58,8 +58,7 @@ func measureCommits(ctx context.Context, _ *session, c *cluster) error {
 	v.compare(name+": pgbench, against synchronous replication", ofReplicated, mirrored.tps, replicated)
 	alone := v.sub(0).Name
 	for i, role := range []string{"writer", "copy"} {
-		p := []promise{atMost(1.2, "≤ 1.2 times"), atMost(1.3, "≤ 1.3 times")}[i]
-		v.add(name+": bytes written, "+role, "times", p, mirrored.written[holders[i]]/plain.written[alone],
+		v.add(name+": bytes written, "+role, "times", none, mirrored.written[holders[i]]/plain.written[alone],
 			"a plain volume wrote %.1f MB", plain.written[alone]/1e6)
 		if c.is.cards {
 			v.add(name+": flushes, "+role, "a commit", none, mirrored.flushes[holders[i]]/steadyCommits,

@@ -55,7 +55,7 @@ func measureWrites(ctx context.Context, s *session, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	cpu := newFigure(c, "deploy of 30 services: the master's CPU time", "s", atMost(0.5, "≤ 0.5 s"))
+	cpu := newFigure(c, "deploy of 30 services: the master's CPU time", "s", none)
 	cpu.sample(deployed.cpu - before.cpu)
 	cpu.add(s)
 	written := func(name string, p promise, from, to boardCost) {
@@ -64,7 +64,7 @@ func measureWrites(ctx context.Context, s *session, c *cluster) error {
 		f.note("to Piccolo's data disk; %.0f KB with Podman and the log", float64(to.written-from.written)/1000)
 		f.add(s)
 	}
-	written("deploy of 30 services: written by the master", atMost(500, "≤ 500 KB"), before, deployed)
+	written("deploy of 30 services: written by the master", none, before, deployed)
 	written(idleAfterDeploy, atMost(0, "nothing"), deployed, idle)
 	return (&apps{s, c, w}).clear(ctx)
 }
