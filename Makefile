@@ -176,7 +176,7 @@ bin/staticcheck-%:
 	mv bin/staticcheck $@
 
 bench: build bin/piccolo-arm64 ## Measure the performance targets, or the groups in ONLY; prints a table and writes bench.json (root)
-	scripts/deps lab rootfs kernel backup compose browser
+	scripts/deps lab rootfs kernel backup compose browser transfers
 	micromamba create -q -y -p $(CURDIR)/bin/restic --override-channels -c conda-forge restic
 	go run ./scripts/bench -binary bin/piccolo -json bench.json -only '$(ONLY)'
 

@@ -54,6 +54,8 @@ func (library) file(number int) string {
 	return fmt.Sprintf("album-%04d/IMG_%07d", number/filesPerDir, number)
 }
 
+func smallSize(number int) int { return 1000 + number*7919%smallBytes }
+
 func measureBackups(ctx context.Context, s *session, c *cluster) error {
 	dir, err := os.MkdirTemp("", "piccolo-bench-")
 	if err != nil {
@@ -65,12 +67,11 @@ func measureBackups(ctx context.Context, s *session, c *cluster) error {
 		return err
 	}
 	b.idle = b.master().memoryOf("piccolo")
-	small := func(number int) int { return 1000 + number*7919%smallBytes }
 	files := s.opts.smallFiles
 	return errors.Join(
 		b.compare(ctx, library{"photos", fmt.Sprint(s.opts.photosMB, " MB of photos"),
 			s.opts.photosMB * 1e6 / photoBytes, func(int) int { return photoBytes }}),
-		b.compare(ctx, library{"small", fmt.Sprint(files, " small files"), files, small}),
+		b.compare(ctx, library{"small", fmt.Sprint(files, " small files"), files, smallSize}),
 		// Memory depends on the number of files, not on their size.
 		b.measureMany(ctx, library{"many", fmt.Sprint(10*files, " small files"), 10 * files, func(int) int { return 100 }}),
 	)
@@ -115,17 +116,22 @@ func (b backups) create(ctx context.Context, l library) (total int, _ error) {
 	if err := b.deployIdle(ctx, l.name, "node.hostname=="+b.master().Name, "{backup: nas}"); err != nil {
 		return 0, err
 	}
+	return b.fill(ctx, b.master(), l.path(), l)
+}
+
+// fill writes the files of a library to a directory of a board, and returns their size.
+func (b backups) fill(ctx context.Context, on *board, dir string, l library) (total int, _ error) {
 	for number := range l.files {
-		if err := b.write(l, number, l.size(number)); err != nil {
+		if err := b.write(on.path(dir), l, number, l.size(number)); err != nil {
 			return 0, err
 		}
 		total += l.size(number)
 	}
-	return total, b.shell(ctx, b.master().Name, "sync -f "+scratchDir)
+	return total, b.shell(ctx, on.Name, "sync -f "+scratchDir)
 }
 
-func (b backups) write(l library, number, size int) error {
-	name := filepath.Join(b.master().path(l.path()), l.file(number))
+func (b backups) write(dir string, l library, number, size int) error {
+	name := filepath.Join(dir, l.file(number))
 	if number%filesPerDir == 0 {
 		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
 			return err
@@ -152,15 +158,10 @@ func (b backups) run(ctx context.Context, command string, idle float64, programs
 		}
 		peak <- most
 	}()
-	// The board takes the time, which leaves out the start of the lab's script.
-	timed := "began=$(date +%s%N); { " + command + "; } >/dev/null; echo $(($(date +%s%N) - began))"
-	out, err := b.lab.Run(ctx, nil, "exec", b.master().Name, "--", "sh", "-ec", timed)
+	var err error
+	c.seconds, err = b.seconds(ctx, b.master(), command)
 	done()
 	c.memory = <-peak
-	if err == nil {
-		_, err = fmt.Sscan(out, &c.seconds)
-	}
-	c.seconds /= 1e9
 	return c, err
 }
 
@@ -231,7 +232,7 @@ func (b backups) compare(ctx context.Context, l library) error {
 // addPhoto measures the backup after one new photo.
 func (b backups) addPhoto(ctx context.Context, l library, total int) error {
 	before, beforeErr := b.stored(l)
-	if err := errors.Join(beforeErr, b.write(l, l.files, photoBytes)); err != nil {
+	if err := errors.Join(beforeErr, b.write(b.master().path(l.path()), l, l.files, photoBytes)); err != nil {
 		return err
 	}
 	took, err := b.run(ctx, "piccolo backup now "+l.name+"/data", b.idle, "piccolo")
@@ -254,7 +255,7 @@ func (b backups) measureMany(ctx context.Context, l library) error {
 	backUp := "piccolo backup now " + l.name + "/data"
 	first, err := b.run(ctx, backUp, b.idle, "piccolo")
 	if err == nil {
-		err = b.write(l, l.files, photoBytes)
+		err = b.write(b.master().path(l.path()), l, l.files, photoBytes)
 	}
 	if err != nil {
 		return err

@@ -55,7 +55,7 @@ func (c *cluster) start(ctx context.Context) error {
 	if c.is.delayed() {
 		network = "tap"
 	}
-	c.lab.Systemd, c.lab.DataMB = c.is.systemd, c.is.dataMB
+	c.lab.Systemd, c.lab.Base, c.lab.DataMB = c.is.systemd, c.is.base, c.is.dataMB
 	err := c.lab.Boot(ctx, c.size, network, 0)
 	if err != nil {
 		return err

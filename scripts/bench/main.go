@@ -109,8 +109,8 @@ func parse(args []string, talk io.Writer) (options, error) {
 	f.DurationVar(&o.rest, "rest", 20*time.Second, "duration of the REST API load")
 	f.DurationVar(&o.disturb, "disturb", 2*time.Minute, "how long each disturbance lasts")
 	f.StringVar(&o.restic, "restic", "bin/restic/bin/restic", "the restic binary that the backups group compares with")
-	f.IntVar(&o.photosMB, "photos-mb", 2000, "size of the photo library in the backups group, at least 8")
-	f.IntVar(&o.smallFiles, "small-files", 100_000, "number of small files in the backups group; it also uses ten times as many")
+	f.IntVar(&o.photosMB, "photos-mb", 2000, "MB of large files in the backups and transfers groups, at least 8; the image of push has a fifth")
+	f.IntVar(&o.smallFiles, "small-files", 100_000, "number of small files in the backups and transfers groups; backups also uses ten times as many, and projects a fifth")
 	f.BoolVar(&quick, "quick", false, "use fewer runs and nodes and shorter times, to finish in about ten minutes")
 	if err := f.Parse(args); err != nil {
 		return o, err

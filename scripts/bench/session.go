@@ -32,6 +32,8 @@ type shape struct {
 	images bool
 	// systemd runs the boards, as it runs those that people have.
 	systemd bool
+	// base is the system of such boards, if not the default.
+	base string
 	// late is how many of the boards, the last ones, do not join at the start.
 	late int
 	// dataMB is the size of the data disks, if not the default.
@@ -92,6 +94,8 @@ const (
 	carded               // in the same with models of SD cards
 	shelved              // in one of a single master with room for a photo library
 	homely               // in one of three nodes with systemd, which simulated subs join later
+	copying              // in one of three nodes with room for copies of that library, beside a laptop
+	docked               // in one of three nodes beside a laptop, all with Docker
 	solo                 // in one of a single master, for each number of simulated subs
 	mixed                // in one of two nodes, beside two unused boards and an emulated one
 )
@@ -128,6 +132,9 @@ func groups() []group {
 		{"bulk-2gb", carded, measureLargeBulk},
 		{"backups", shelved, measureBackups},
 		{"listings", homely, measureListings},
+		{"transfers", copying, measureTransfers},
+		{"projects", copying, measureProjects},
+		{"push", docked, measureImagePush},
 		{"scale", solo, measureScale},
 		{"arm", mixed, measureARM},
 	}
@@ -194,6 +201,9 @@ func (s *session) places() (out []place) {
 	out = append(out, place{shape{nodes: 1, masters: 1, images: true, dataMB: libraryDiskMB(s.opts)}, []where{shelved}})
 	household := shape{nodes: 3, masters: 1, images: true, systemd: true, dataMB: 6144, simulated: householdSubs}
 	out = append(out, place{household, []where{homely}})
+	out = append(out, place{shape{nodes: 4, masters: 1, images: true, late: 1, dataMB: transfersDiskMB(s.opts)}, []where{copying}})
+	withDocker := shape{nodes: 4, masters: 1, images: true, late: 1, systemd: true, base: "docker", dataMB: 6144}
+	out = append(out, place{withDocker, []where{docked}})
 	for _, l := range links() {
 		out = append(out, place{shape{nodes: 3, masters: 1, link: l.profile}, []where{linked}})
 	}

@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 	"time"
@@ -21,6 +22,8 @@ type Cluster struct {
 	Script
 	// Systemd selects Debian 13 boards, whose daemons run as services. Set it before Boot.
 	Systemd bool
+	// Base is the system of such boards, if not "trixie".
+	Base string
 	// DataMB is the size of each board's data disk, if not 0. Set it before Boot.
 	DataMB int
 	// Hosts is set by Boot.
@@ -44,7 +47,7 @@ func (c *Cluster) Boot(ctx context.Context, n int, network string, callTimeout t
 	}
 	up := []string{"up", strconv.Itoa(n), "--switch", network}
 	if c.Systemd {
-		up = append(up, "--base", "trixie")
+		up = append(up, "--base", cmp.Or(c.Base, "trixie"))
 	}
 	if c.DataMB != 0 {
 		up = append(up, "--data-mb", strconv.Itoa(c.DataMB))
