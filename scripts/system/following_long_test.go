@@ -252,7 +252,9 @@ func TestDeployFromGit(t *testing.T) {
 		unchanged(c)
 	})
 	c.chapter("a deploy from a file ends the following", func(c *cluster) {
-		c.expect(b, ok("no longer", "revision 3"), "piccolo", "deploy", "-f", "/srv/git/ops/shop/compose.yaml")
+		const deploy = "deploy -f /srv/git/ops/shop/compose.yaml"
+		c.piccolo(b, fails(4, "undoes the change to web.conf by rule shop/sync"), deploy)
+		c.piccolo(b, ok("no longer", "revision 3"), deploy+" --yes")
 		c.noAlert("RuleFailed")
 		c.piccolo(b, ok(), "secret rm git-token")
 	})
