@@ -127,10 +127,15 @@ exec postgres -p 5433 -c unix_socket_directories= -c shared_buffers=32MB'`)
 // pgbench creates its tables, counts the writes at a steady rate, and then measures the throughput.
 func (v volumes) pgbench(ctx context.Context, db postgres.Database) (r pgResult, err error) {
 	r.written, r.flushes = map[string]float64{}, map[string]float64{}
-	// countBytes syncs the subs. The pause lets the copy apply and sync its last frame.
+	// countBytes syncs the subs. The pause lets the copy apply and sync its last frame, and write its backlog.
 	countBytes := func(sign float64) error {
-		if _, err := db.Exec(ctx, "sh", "-ec", "psql -c checkpoint; sync -f /data; sleep 2"); err != nil {
+		if _, err := db.Exec(ctx, "sh", "-ec", "psql -c checkpoint; sync -f /data; sleep 5"); err != nil {
 			return err
+		}
+		if v.is.cards {
+			if err := v.awaitIdleCards(ctx); err != nil {
+				return err
+			}
 		}
 		for _, b := range v.subs() {
 			written, err := b.written()
