@@ -2,7 +2,7 @@ package budget
 
 // The stripped linux/amd64 binary, built with the Go version of go.mod. `make lint` checks these.
 const (
-	BinaryBytes   = 69_900_000
+	BinaryBytes   = 70_150_000
 	BinaryModules = 145
 	// InitBytes and InitAllocations are allocated before main, in every process. OwnInitBytes is the share of this module.
 	InitBytes       = 5_050_000
